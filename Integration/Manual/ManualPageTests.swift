@@ -79,17 +79,24 @@ extension Integration {
         }
 
         @Test(arguments: [["--help"], ["up", "--help"]])
-        func `feltd's help begins with six common flags, and has each flag once`(words: [String]) throws {
+        func `feltd's help begins with ten common flags, and has each flag once`(words: [String]) throws {
             let help = try Command.mustRun([try Binaries.path("feltd")] + words).output
             let sections = help.split(separator: "\n\n").filter { $0.contains(":\n  --") }
             let flags = sections.map { section in
                 section.split(separator: "\n").filter { $0.hasPrefix("  --") }.map { $0.split(separator: " ")[0] }
             }
-            #expect(flags.first == ["--backend", "--join", "--name", "--public-ip", "--network", "--ip-masq"])
-            #expect(flags.allSatisfy { $0.count < 10 })
+            let common = "backend join name public-ip iface network ipv6 ip-masq require-encryption metered"
+            #expect(flags.first == common.split(separator: " ").map { "--\($0)" })
+            #expect(flags.allSatisfy { $0.count <= 10 })
             let expected =
                 Setting.allCases.map(\.flag) + ["--version"] + (words[0] == "up" ? ["--dry-run", "--unset"] : [])
             #expect(flags.joined().map(String.init).sorted() == expected.sorted())
+        }
+
+        @Test func `leasectl's help lists network among the first commands`() throws {
+            let help = try Command.mustRun([try Binaries.path("leasectl"), "--help"]).output
+            let first = help.split(separator: "\n\n").first { $0.contains("SUBCOMMANDS:\n") }
+            #expect(first?.contains(":\n  network ") == true, "\(help)")
         }
 
         @Test func `each option of a program and each key of the configuration file is on its page`() throws {

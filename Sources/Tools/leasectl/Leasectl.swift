@@ -14,13 +14,13 @@ internal import LeaseStore
         commandName: "leasectl", abstract: "Show, check and change a Felt cluster.",
         usage: "leasectl [<options>] <command>",
         discussion: """
-            feltd up --backend auto   Start a cluster, and show how to add machines.
+            feltd up --backend auto   Create a cluster, and show how to add machines.
             leasectl network docker   Connect this machine's containers.
             leasectl list             Show the machines and their subnets.
             leasectl status --all     Find out which machine has a fault.
-            leasectl doctor           There, find the cause and the cure.
+            leasectl doctor           On that machine, find the cause and the fix.
 
-            Most commands that only show something also work while feltd is down: they read its database.
+            Most read-only commands also work while feltd is down, by reading its database.
 
             Exit status: 0 success, 1 failure, 3 feltd unreachable, 4 not found, 5 conflict or unhealthy, 6 no subnet free, \
             64 usage error, 124 timed out.
@@ -28,6 +28,7 @@ internal import LeaseStore
         version: ControlProtocol.release,
         subcommands: [Get.self, Watch.self, Drain.self],
         groupedSubcommands: [
+            CommandGroup(name: "Setup", subcommands: [NetworkCommand.self, Token.self]),
             CommandGroup(
                 name: "Status",
                 subcommands: [
@@ -42,14 +43,14 @@ internal import LeaseStore
                 subcommands: [Reserve.self, Move.self, Release.self, Revoke.self, Leave.self, NodeCommand.self]),
             CommandGroup(
                 name: "Cluster",
-                subcommands: [Token.self, Key.self, AccessCommand.self, InviteCommand.self, Allow.self]),
+                subcommands: [Key.self, AccessCommand.self, InviteCommand.self, Allow.self]),
             CommandGroup(name: "Guest", subcommands: [DeviceCommand.self, ClientCommand.self]),
             CommandGroup(
                 name: "Database",
                 subcommands: [BackupCommand.self, ExportCommand.self, ImportCommand.self, DatabaseCommand.self]),
             CommandGroup(
                 name: "Machine",
-                subcommands: [NetworkCommand.self, DockerOptionsCommand.self, Cleanup.self, Version.self]),
+                subcommands: [DockerOptionsCommand.self, Cleanup.self, Version.self]),
         ])
 
     /// Declared here too, the options are accepted before the command as well, and the help shows them once.

@@ -20,17 +20,18 @@ package enum SettingGroup: CaseIterable, Sendable {
 
     private var settings: [Setting] {
         switch self {
-        case .common: [.backend, .join, "name", "public-ip", .network, "ip-masq"]
+        case .common:
+            [.backend, .join, "name", "public-ip", "iface", .network, "ipv6", "ip-masq", .requireEncryption, "metered"]
         case .subnets:
-            ["ipv6", .ipv6Network, .subnet, .subnetLen, .subnetMin, .subnetMax, .observer, "reclaim-after", .netConf]
+            [.ipv6Network, .subnet, .subnetLen, .subnetMin, .subnetMax, .observer, "reclaim-after", .netConf]
         case .peers:
             [
-                "iface", "iface-regex", "iface-can-reach", .bind, .discover, "no-discover", "join-timeout", .keyFile,
+                "iface-regex", "iface-can-reach", .bind, .discover, "no-discover", "join-timeout", .keyFile,
                 .insecure,
             ]
         case .tunnels:
             [
-                .requireEncryption, "metered", "mtu", "no-plain-routes", "no-relay", .relayPorts, .wireguardPort,
+                "mtu", "no-plain-routes", "no-relay", .relayPorts, .wireguardPort,
                 "client-port",
             ]
         case .vxlan: [.vni, .vxlanPort, .directRouting, "device", "gbp", "learning", "no-udp-checksum"]

@@ -79,10 +79,10 @@ import Testing
         #expect(failed.status == 5 && failed.errors.contains(words), "\(failed)")
     }
 
-    @Test func `a network that leasectl did not make is left alone`() throws {
+    @Test func `a network that leasectl did not create is left alone`() throws {
         try docker(#"'network inspect') echo '[{"Labels": {}}]';;"#)
         let refused = try run([])
-        #expect(refused.status == 5 && refused.errors.contains("that leasectl did not make"), "\(refused)")
+        #expect(refused.status == 5 && refused.errors.contains("that leasectl did not create"), "\(refused)")
         #expect(read("calls").hasSuffix("network inspect felt\n"))
     }
 

@@ -26,7 +26,7 @@ struct Invitation {
     func text(hidingToken: Bool) -> String? {
         if isFirst {
             let isHidden = hidingToken && token != nil
-            return isHidden ? "To see the line that adds a machine, run here:\n  sudo feltd up" : explanation
+            return isHidden ? "To see the command that adds a machine, run here:\n  sudo feltd up" : explanation
         }
         guard access == nil else { return nil }
         guard let token else { return "Join line:\n  \(insecureLine)" }

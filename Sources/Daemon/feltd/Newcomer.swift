@@ -14,7 +14,7 @@ struct Newcomer {
     private let hidesToken: Bool
     private static let startTimeout = Duration.seconds(60)
     private static let recoveryGreeting = """
-        This machine has NOT joined: it was given the recovery line, which is no invitation.
+        This machine has NOT joined: it was given the recovery line, which is not an invitation.
         To replace a lost admin with this machine, run here:
           sudo leasectl access recover -
         To add it as an ordinary member, paste the line that `leasectl invite` prints on the admin.
@@ -182,7 +182,7 @@ struct Newcomer {
         }
         var given = (isJoining ? settings.token?.invitationID : nil).map { "\nIt was given the invitation \($0)." }
         if hasRecoveryLine {
-            given = "\nIt was given the recovery line, which is no invitation, and was a member already."
+            given = "\nIt was given the recovery line, which is not an invitation, and was a member already."
         }
         let nextSteps = [invitation.text(hidingToken: hidesToken), containerStep(status)].compactMap(\.self)
         return """

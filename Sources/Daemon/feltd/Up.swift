@@ -10,9 +10,9 @@ struct Up: AsyncParsableCommand {
     static let configuration = CommandConfiguration(
         abstract: "Run feltd as a service, and wait until containers can reach the other machines.",
         discussion: """
-            Stores the given flags in /etc/felt/feltd.json, starts the service now and at each boot, and prints the command \
-            that adds the next machine. With nothing to change, it restarts nothing. If the new settings break a machine \
-            that worked, the previous ones return. Without systemd, feltd runs in the foreground.
+            Stores the given flags in /etc/felt/feltd.json, starts the service now and at each boot, and prints the \
+            command that adds the next machine. If nothing has changed, feltd is not restarted. If the new settings \
+            break a working machine, they are rolled back. Without systemd, feltd runs in the foreground.
 
             First machine:  feltd up --backend auto
             Next machines:  echo TOKEN | feltd up --join -
@@ -66,7 +66,8 @@ struct Up: AsyncParsableCommand {
         async throws
     {
         guard !newcomer.isRunning else {
-            throw Feltd.end(StartFailure("feltd runs already; stop it to change its settings"), settings.logFormat)
+            throw Feltd.end(
+                StartFailure("feltd is already running; stop it to change its settings"), settings.logFormat)
         }
         let changes = ["run feltd in the foreground"]
         if request.isDryRun { return request.report("would: \(changes[0])", changes: changes, nil) }

@@ -26,7 +26,7 @@ struct UpRequest {
             case "-o", "--output":
                 let format = try value()
                 guard ["text", "json"].contains(format) else {
-                    throw ConfigurationError(parts[0], "is no format of feltd up; write text or json")
+                    throw ConfigurationError(parts[0], "unknown format; write text or json")
                 }
                 printsJSON = format == "json"
             default: others.append(word)

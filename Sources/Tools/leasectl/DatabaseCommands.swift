@@ -20,9 +20,9 @@ struct BackupCommand: ParsableCommand {
             Example: leasectl backup /srv/backup/felt.db
             """)
     @OptionGroup(visibility: .hidden) var options: GlobalOptions
-    @Flag(help: "Only say what would be done.")
+    @Flag(help: "Only print what would be done.")
     var dryRun = false
-    @Argument(help: ArgumentHelp("The file to make; it must not exist.", valueName: "file"))
+    @Argument(help: ArgumentHelp("The file to create; it must not exist.", valueName: "file"))
     var file: String
 
     func run() throws {
@@ -51,8 +51,8 @@ struct DatabaseCheck: ParsableCommand {
     static let configuration = CommandConfiguration(
         commandName: "check", abstract: "Check the whole database. Exits 5 if it is damaged.",
         discussion: """
-            SQLite's full integrity check, the schema's version, and the signature of every record and revocation. \
-            It changes nothing, and works while feltd runs.
+            Runs SQLite's full integrity check, and checks the schema's version and the signature of every record and \
+            revocation. It changes nothing, and works while feltd runs.
 
             Example: leasectl db check -o json
             """)
@@ -139,7 +139,7 @@ struct ExportCommand: ParsableCommand {
     @OptionGroup(visibility: .hidden) var options: GlobalOptions
     @Option(help: "felt or flannel-etcd.")
     var format = DocumentFormat.felt
-    @Flag(help: "Only say what would be done.")
+    @Flag(help: "Only print what would be done.")
     var dryRun = false
     @Argument(help: ArgumentHelp("The file to create (default: standard output).", valueName: "file"))
     var file: String?
@@ -176,17 +176,17 @@ struct ImportCommand: ParsableCommand {
         discussion: """
             feltd must be stopped.
 
-            felt: what `leasectl export` wrote: the settings, and records and revocations that are newer than the \
-            database's. flannel-etcd: the network's settings, and the lease of this machine, found by its address, as \
-            a pinned subnet with its VXLAN address: the next start of feltd holds it as flannel did. The other \
-            machines stay reachable and keep their subnets until they move, too.
+            The format felt is the output of `leasectl export`. Its settings are imported, and any records and \
+            revocations that are newer than the database's. The format flannel-etcd imports the network's settings and \
+            this machine's lease, which is found by its address. feltd then starts with the same subnet and VXLAN \
+            address as flannel. The other machines stay reachable and keep their subnets until they move, too.
 
             Example: etcdctl get --prefix /coreos.com/network | leasectl import --format flannel-etcd -
             """)
     @OptionGroup(visibility: .hidden) var options: GlobalOptions
     @Option(help: "felt or flannel-etcd.")
     var format = DocumentFormat.felt
-    @Flag(help: "Only say what would be done.")
+    @Flag(help: "Only print what would be done.")
     var dryRun = false
     @Option(
         help: ArgumentHelp(
@@ -226,7 +226,7 @@ struct ImportCommand: ParsableCommand {
         if !dryRun { try Progress.during("writing \(options.database)") { try plan.carryOut(in: target) } }
         for line in plan.lines { Console.print("\(dryRun ? "would " : "")\(line.shown)\n") }
         for line in plan.leftOut { Console.note("\(dryRun ? "would " : "")\(line)") }
-        if plan.lines.isEmpty { Console.print("nothing to do: the database has all of it\n") }
+        if plan.lines.isEmpty { Console.print("nothing to do: the database already has everything\n") }
     }
 
     /// The address of --public-ip, or those of this machine.

@@ -58,9 +58,10 @@ struct MachineColumn {
         unreachable.
         """
     static let pathLegend = """
-        PATH is the way from this machine to the containers there. LAN or direct: proven by a recent probe. via NODE: \
-        through that relay. idle: one of the two is metered, and no container uses the path. unproven: packets are sent, \
-        but nothing shows whether they arrive. none: they do not arrive, or the feltd there does not answer, so that nobody can tell.
+        PATH shows how this machine reaches the other machine's containers. LAN or direct: proven by a recent \
+        probe. via NODE: through that relay. idle: one of the two is metered, and no container uses the path. unproven: \
+        packets are sent, but nothing shows whether they arrive. none: packets do not arrive, or the other machine's \
+        feltd does not answer.
         """
 }
 

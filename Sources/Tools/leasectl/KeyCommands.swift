@@ -9,9 +9,9 @@ struct Key: ParsableCommand {
         commandName: "key",
         abstract: "Show and rotate the cluster's keys.",
         discussion: """
-            A rotation: `leasectl key add --generate --wait` gives every machine a new key; `leasectl key use ID --wait` makes \
-            them encrypt with it; then `leasectl key remove ID --wait` takes the old one away. A machine that was off in between catches up \
-            when it returns, as long as the old key is there; later it needs a new token.
+            To rotate the key: `leasectl key add --generate --wait` gives every machine a new key; `leasectl key use \
+            ID --wait` makes them encrypt with it; then `leasectl key remove ID --wait` removes the old one. A machine \
+            that was off catches up if it returns before the old key is removed. After that, it needs a new token.
             """,
         subcommands: [KeyList.self, KeyAdd.self, KeyUse.self, KeyRemove.self])
 }
@@ -35,12 +35,12 @@ struct KeyAdd: ParsableCommand {
     static let configuration = CommandConfiguration(
         commandName: "add", abstract: "Add a key on all machines. They keep encrypting with the current one.",
         discussion: """
-            --wait returns when every live machine has it, and with 124 when that takes longer than --timeout.
+            --wait returns when every live machine has the key, and exits with 124 if that takes longer than --timeout.
 
             Example: leasectl key add --generate --wait --timeout 30
             """)
     @OptionGroup var operation: OperationOptions
-    @Flag(help: "Make a new key. An open cluster prints it once. It is a secret.")
+    @Flag(help: "Generate a new key. In an open cluster it is printed once; keep it secret.")
     var generate = false
     @Argument(
         help: ArgumentHelp(
@@ -93,8 +93,8 @@ struct KeyUse: ParsableCommand {
     static let configuration = CommandConfiguration(
         commandName: "use", abstract: "Encrypt with another key.",
         discussion: """
-            Exits with 5 while a live machine lacks it. --wait waits for that first, and returns when every live machine encrypts \
-            with it; with 124 when that takes longer than --timeout.
+            Exits with 5 while a live machine lacks it. --wait waits for that first, and returns when every live \
+            machine encrypts with it. It exits with 124 if that takes longer than --timeout.
 
             Example: leasectl key use b53ae5d6 --wait
             """)
@@ -122,11 +122,12 @@ struct KeyRemove: ParsableCommand {
     static let configuration = CommandConfiguration(
         commandName: "remove", abstract: "Remove a key permanently. Machines that hold no other key lose the cluster.",
         discussion: """
-            Exits with 5 for the key in use, and while a live machine does not encrypt with the current key yet. --wait \
-            waits for these machines first, and returns when no live machine has the key any more. It exits with 124 if that \
-            takes longer than --timeout.
+            Exits with 5 for the key in use, and while a live machine does not encrypt with the current key yet. \
+            --wait waits for these machines first, and returns when no live machine has the key any more. It exits \
+            with 124 if that takes longer than --timeout.
 
-            Names the machines that are off and have no other key. On a terminal it asks first, unless --force is given.
+            The command lists the machines that are off and have no other key. On a terminal it asks first, unless \
+            --force is given.
 
             Example: leasectl key remove b53ae5d6 --wait
             """)

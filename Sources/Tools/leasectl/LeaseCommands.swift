@@ -6,9 +6,9 @@ internal import Glibc
 /// The options of every command that changes something.
 struct OperationOptions: ParsableArguments {
     @OptionGroup(visibility: .hidden) var options: GlobalOptions
-    @Flag(help: "Only say what would happen.")
+    @Flag(help: "Only print what would happen.")
     var dryRun = false
-    @Flag(help: "Return when it is done, within --timeout.")
+    @Flag(help: "Wait until the change is complete, up to --timeout.")
     var wait = false
 
     /// Runs an operation and prints its effect. With --wait it returns when the operation is done.
@@ -78,10 +78,10 @@ private func holdsNothing(_ change: LeaseChange, _ leases: [LeaseInfo]) -> Bool 
 struct Reserve: ParsableCommand {
     static let configuration = CommandConfiguration(
         commandName: "reserve",
-        abstract: "Give a machine a certain subnet.",
+        abstract: "Assign a specific subnet to a machine.",
         discussion: """
-            The machine moves there once the subnet is free, and keeps what it has until then. `any` ends a reservation and a \
-            release. Example: leasectl reserve self 10.244.7.0/24 --wait
+            The machine keeps its current subnet until the new one is free. `any` cancels a reservation, or undoes \
+            `leasectl release`. Example: leasectl reserve self 10.244.7.0/24 --wait
             """)
     @OptionGroup var operation: OperationOptions
     @OptionGroup var consent: ForceOption
@@ -104,11 +104,11 @@ struct Reserve: ParsableCommand {
 struct Release: ParsableCommand {
     static let configuration = CommandConfiguration(
         commandName: "release",
-        abstract: "Give a machine's subnet back, and claim no other.",
+        abstract: "Release a machine's subnet without claiming another.",
         discussion: """
             Use it for a machine that stays a member and needs no subnet. To retire it, see `leasectl leave`.
 
-            `leasectl reserve NODE any` ends this. Example: leasectl release shop3 --dry-run
+            To undo this, run `leasectl reserve NODE any`. Example: leasectl release shop3 --dry-run
             """)
     @OptionGroup var operation: OperationOptions
     @OptionGroup var consent: ForceOption
@@ -123,7 +123,7 @@ struct Release: ParsableCommand {
 struct Leave: ParsableCommand {
     static let configuration = CommandConfiguration(
         commandName: "leave",
-        abstract: "Take this machine out of the cluster for good.",
+        abstract: "Remove this machine from the cluster permanently.",
         discussion: """
             Use it on a machine that you retire while it still runs. If it is gone already, see `node forget`.
 
@@ -166,7 +166,7 @@ struct Move: ParsableCommand {
 /// The name of `move` before release 0.3.
 struct Drain: ParsableCommand {
     static let configuration = CommandConfiguration(
-        commandName: "drain", abstract: "The former name of move.", shouldDisplay: false)
+        commandName: "drain", abstract: "The old name of move.", shouldDisplay: false)
     @OptionGroup var move: Move
 
     func run() throws { try move.run() }
@@ -179,7 +179,7 @@ struct Revoke: ParsableCommand {
         discussion: """
             Use it when you need the subnet, and the machine may stay. If it is gone, see `node forget`.
 
-            An owner that is alive claims another. Example: leasectl revoke 10.244.7.0/24
+            If the owner is running, it claims another subnet. Example: leasectl revoke 10.244.7.0/24
             """)
     @OptionGroup var operation: OperationOptions
     @OptionGroup var consent: ForceOption
@@ -239,7 +239,7 @@ struct ForgetNode: ParsableCommand {
         discussion: """
             Use it for a machine that is broken or gone. If it must not return, see `node ban` or `node remove`.
 
-            If it comes back it is a member again. Example: leasectl node forget 3f2a9c01
+            If the machine comes back, it becomes a member again. Example: leasectl node forget 3f2a9c01
             """)
     @OptionGroup var operation: OperationOptions
     @Argument(
@@ -265,11 +265,11 @@ struct NodeBan: ParsableCommand {
             Example: leasectl node ban shop3
             """)
     @OptionGroup(visibility: .hidden) var options: GlobalOptions
-    @Flag(help: "Say what would happen, and do nothing.")
+    @Flag(help: "Only print what would happen.")
     var dryRun = false
     @OptionGroup var consent: ForceOption
     @Argument(
-        help: ArgumentHelp("Its name, its nodeID, or eight or more digits of that.", valueName: "node"),
+        help: ArgumentHelp("The machine's name, or at least eight digits of its nodeID.", valueName: "node"),
         completion: Completion.nodes)
     var node: String
 

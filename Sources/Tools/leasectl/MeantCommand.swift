@@ -59,6 +59,6 @@ enum MeantCommand {
     }
 
     private static func advice(_ typed: ArraySlice<String>, _ meant: String) -> String {
-        "\(quoted(typed.joined(separator: " "))) is no command; did you mean `\(meant)`?"
+        "unknown command \(quoted(typed.joined(separator: " "))); did you mean `\(meant)`?"
     }
 }

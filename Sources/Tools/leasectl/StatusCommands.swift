@@ -45,13 +45,14 @@ struct List: ParsableCommand {
         commandName: "list",
         abstract: "Show which machine has which subnet.",
         discussion: """
-            Use it for an overview, or to find the owner of an address. For machines without a subnet, see `leasectl members`.
+            Use it for an overview, or to find the owner of an address. For machines without a subnet, see `leasectl \
+            members`.
 
-            A star marks the lease of this machine. STATE is that of the subnet. tentative: it is being claimed. confirmed: \
-            the peers agree, and no container has used it yet. used: a container has used it. static: it is reserved for \
-            the machine. isolated: no peer has confirmed it.
+            A star marks the lease of this machine. STATE describes the subnet. tentative: it is being claimed. \
+            confirmed: the peers agree, and no container has used it yet. used: a container has used it. static: it is \
+            reserved for the machine. isolated: no peer has confirmed it.
 
-            If the machine does not answer, STATE is that of the machine. \(MachineColumn.stateLegend)
+            If the machine does not answer, STATE describes the machine instead. \(MachineColumn.stateLegend)
 
             \(MachineColumn.pathLegend)
 
@@ -60,7 +61,7 @@ struct List: ParsableCommand {
     @OptionGroup(visibility: .hidden) var options: GlobalOptions
     @Argument(
         help: ArgumentHelp(
-            "Only the lease of a machine, or with this subnet or address.", valueName: "node|subnet|address"),
+            "Show only the lease that matches this name, subnet or address.", valueName: "node|subnet|address"),
         completion: Completion.leases)
     var lease: String?
 
@@ -138,7 +139,7 @@ extension List {
 struct Get: ParsableCommand {
     static let configuration = CommandConfiguration(
         commandName: "get",
-        abstract: "The former name of list NODE.", discussion: "Example: leasectl list 10.244.7.3", shouldDisplay: false
+        abstract: "The old name of list NODE.", discussion: "Example: leasectl list 10.244.7.3", shouldDisplay: false
     )
     @OptionGroup(visibility: .hidden) var options: GlobalOptions
     @Argument(
@@ -159,13 +160,14 @@ struct Get: ParsableCommand {
 struct Members: ParsableCommand {
     static let configuration = CommandConfiguration(
         commandName: "members",
-        abstract: "Show the machines with their addresses and releases.",
+        abstract: "Show the machines with their addresses and versions.",
         discussion: """
             Use it to check an upgrade, or to find a machine that has no subnet. For the subnets, see `leasectl list`.
 
             STATE: \(MachineColumn.stateLegend)
 
-            \(MachineColumn.pathLegend) PROBLEMS has what this machine sees; `leasectl status --all` asks the others, too.
+            \(MachineColumn.pathLegend) PROBLEMS lists only what this machine can see; `leasectl status --all` asks \
+            the others, too.
 
             Example: leasectl members -o wide
             """)
@@ -206,15 +208,17 @@ struct ShowStatus: ParsableCommand {
         discussion: """
             Use it with --all to find a fault anywhere. `list` and `members` show only what this machine sees.
 
-            Exits 5 if a fault of Felt or of the machine stops traffic, also that of names and guests. With --all or \
-            a machine, it asks the machines, and exits 5 if one of them would, or runs and does not answer. A machine that is \
-            off changes nothing without --strict, and one that is too old to report never does.
+            Exits 5 if a fault in Felt or on the machine stops traffic, including DNS, LAN devices and VPN clients. \
+            With --all or a machine's name, it exits 5 if a machine that it asks has such a fault, or is running but \
+            does not answer. A machine that is off counts only with --strict. A machine whose version is too old to \
+            report never counts.
 
-            Machines test their paths in turn. A new fault shows within a minute among a few machines, after four minutes \
-            among 64, and after 15 on an unused path through NAT. Only `leasectl doctor` on a machine finds a firewall \
-            between it and its own containers.
+            Machines test their paths in turn. A new fault shows within a minute among a few machines, after four \
+            minutes among 64, and after 15 on an unused path through NAT. Only `leasectl doctor` on a machine finds a \
+            firewall between it and its own containers.
 
-            STATE: \(MachineColumn.stateLegend) PATHS counts the machine's own paths by kind; see `leasectl list --help`.
+            STATE: \(MachineColumn.stateLegend) PATHS counts the machine's own paths by kind; see `leasectl list \
+            --help`.
 
             Example: leasectl status --all
             """)
@@ -322,7 +326,7 @@ struct Events: ParsableCommand {
 struct Watch: ParsableCommand {
     static let configuration = CommandConfiguration(
         commandName: "watch",
-        abstract: "The former name of events --follow.", discussion: "Example: leasectl events --follow",
+        abstract: "The old name of events --follow.", discussion: "Example: leasectl events --follow",
         shouldDisplay: false)
     @OptionGroup(visibility: .hidden) var options: GlobalOptions
 
@@ -373,9 +377,10 @@ struct Explain: ParsableCommand {
 struct Token: ParsableCommand {
     static let configuration = CommandConfiguration(
         commandName: "token",
-        abstract: "Print the secret with which a new machine joins.",
+        abstract: "Print the secret token that adds a machine.",
         discussion: """
-            After `leasectl access enable`, each call on the admin makes an invitation for one machine and 24 hours.
+            After `leasectl access enable`, each run on the admin creates an invitation that admits one machine and is \
+            valid for 24 hours.
             Example: ssh first leasectl token | feltd up --join -
             """)
     @OptionGroup(visibility: .hidden) var options: GlobalOptions

@@ -13,8 +13,8 @@ struct Top: ParsableCommand {
         discussion: """
             Use it to follow a change while it happens. For scripts, see `leasectl list`.
 
-            This machine, the others with their subnets and paths, and what happened last. While feltd is down it \
-            says so, and goes on when it is back.
+            Shows this machine, the other machines with their subnets and paths, and the latest events. It keeps \
+            running while feltd is down.
 
             Example: leasectl top --interval 5
             """)

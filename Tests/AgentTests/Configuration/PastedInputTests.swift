@@ -44,7 +44,7 @@ import Testing
         (["status"], "`leasectl status`"), (["down"], "`systemctl stop feltd`"), (["--gbp", "up"], "first word"),
         (["mtu=1400"], "write --mtu"), (["--bind", ":0"], "port outside"), (["--bind", ":65536"], "port outside"),
         (["--netwrok=x"], "did you mean --network"),
-        (["--name", "--gbp"], "needs a value"), (["--mtu"], "needs a value"), ([""], "belongs to no flag"),
+        (["--name", "--gbp"], "needs a value"), (["--mtu"], "needs a value"), ([""], "unexpected argument"),
         (["--gbp", "--gbp=false"], "one value"), (["--reclaim-after=1M"], "duration"),
         (["--reclaim-after=1h30"], "duration"), (["--reclaim-after=1e400"], "duration"),
     ])

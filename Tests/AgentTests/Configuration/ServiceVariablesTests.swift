@@ -14,7 +14,7 @@ import Testing
     @Test func `a setting without its prefix is reported, and another program's variable is not`() throws {
         #expect(
             try variables("TZ=UTC\nip_masq=true").objections.map(\.problem)
-                == ["sets ip_masq, which is no setting of feltd; write FELTD_IP_MASQ"])
+                == ["sets ip_masq, which is not a setting of feltd; write FELTD_IP_MASQ"])
     }
 
     @Test(arguments: ["FELTD_IP_MASK=true", "FELTD_IP_MASQ=maybe", "FELTD_MTU=large", "FELTD_ALLOW_FROM=nobody"])

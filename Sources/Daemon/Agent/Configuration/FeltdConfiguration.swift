@@ -143,7 +143,9 @@ package struct FeltdConfiguration: Equatable, Sendable {
             let variable = environment[setting.environmentName].map { _ in setting.environmentName }
             guard let place = variable ?? file?.emptyPlace(of: setting), !hasState else { continue }
             throw ConfigurationError(
-                place, "is empty, so this machine would found a cluster; give it a value, or to found one, remove it")
+                place,
+                "is empty, so this machine would create a new cluster; give it a value, or remove it if you want a new cluster"
+            )
         }
         try checkTogether(chosen)
     }
@@ -200,12 +202,12 @@ extension FeltdConfiguration {
             let named = [Setting.vxlanPort, .bind].compactMap { chosen[$0]?.input }.first
             throw ConfigurationError(
                 named ?? Setting.vxlanPort.flag,
-                "gossip and VXLAN would both take UDP port \(bindPort); give --bind or --vxlan-port another")
+                "gossip and VXLAN would both use UDP port \(bindPort); change --bind or --vxlan-port")
         }
         if offersWireGuard(in: settings), [bindPort, settings.vxlanPort].contains(wireGuardPort) {
             throw ConfigurationError(
                 chosen[.wireguardPort]?.input ?? Setting.wireguardPort.flag,
-                "WireGuard cannot take UDP port \(wireGuardPort), which gossip or VXLAN has; give another")
+                "WireGuard cannot use UDP port \(wireGuardPort), which gossip or VXLAN uses; choose another")
         }
         if let relayPorts, let taken = [bindPort, settings.vxlanPort, wireGuardPort].first(where: relayPorts.contains) {
             throw ConfigurationError(
@@ -220,7 +222,7 @@ extension FeltdConfiguration {
         if requiresEncryption, settings.backend == .alloc {
             throw ConfigurationError(
                 chosen[.requireEncryption]?.input ?? Setting.requireEncryption.flag,
-                "contradicts --backend alloc, which makes no tunnels; leave one out")
+                "contradicts --backend alloc, which creates no tunnels; leave one out")
         }
         if publicName != nil, settings.backend == .hostGateway {
             throw ConfigurationError(
@@ -239,7 +241,7 @@ extension FeltdConfiguration {
         if discovers, let bindAddress = boundAddress {
             throw ConfigurationError(
                 chosen[.discover]?.input ?? Setting.discover.flag,
-                "hears nothing on \(bindAddress) alone: multicast comes to 0.0.0.0; leave the address of --bind out")
+                "cannot receive multicast while bound to \(bindAddress); leave the address of --bind out")
         }
         try checkIPv6(settings, chosen)
         try checkKeys(chosen)
@@ -284,7 +286,7 @@ extension FeltdConfiguration {
     private func checkKeys(_ chosen: [Setting: NamedValue]) throws(ConfigurationError) {
         func input(_ setting: Setting) -> String { chosen[setting]?.input ?? setting.flag }
         let tokens = joins.count { if case .token = $0 { true } else { false } }
-        if tokens > 1 { throw ConfigurationError(input(.join), "names more than one token; a cluster has one") }
+        if tokens > 1 { throw ConfigurationError(input(.join), "contains more than one token; give only one") }
         guard insecure else { return }
         if keyFile != nil {
             throw ConfigurationError(input(.insecure), "contradicts \(input(.keyFile)): leave one of them out")

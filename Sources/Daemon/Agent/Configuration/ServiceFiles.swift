@@ -85,7 +85,7 @@ package struct ServiceFiles: Sendable {
             var expected = try? JoinToken(foundIn: String(decoding: old ?? [], as: UTF8.self))
             expected?.invitation?.seed = nil
             if path == token, let expected, expected == storedToken { continue }
-            throw ConfigurationError(shownPath(path), "was edited meanwhile, so all settings stay as they are now")
+            throw ConfigurationError(shownPath(path), "was edited while this command ran, so no setting was changed")
         }
         do throws(SystemFailure) {
             try Files.makeDirectories(directory)

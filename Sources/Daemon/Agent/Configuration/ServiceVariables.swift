@@ -76,7 +76,7 @@ package struct ServiceVariables {
         let rows = Dictionary(uniqueKeysWithValues: Setting.table.map { ($0.setting.environmentName, $0) })
         let problems = file.problems(isSetting: { rows[$0] != nil }) { entry in
             if let meant = rows["FELTD_" + entry.name.uppercased()]?.setting ?? Self.misspelt(entry.name) {
-                return "sets \(entry.name.prefix(64)), which is no setting of feltd; write \(meant.environmentName)"
+                return "sets \(entry.name.prefix(64)), which is not a setting of feltd; write \(meant.environmentName)"
             }
             guard case .list? = rows[entry.name]?.kind, entry.value != "", entry.value != variables[entry.name] else {
                 return nil
@@ -92,7 +92,8 @@ package struct ServiceVariables {
         return environment.keys.sorted().filter { variables[$0] == nil }.compactMap { name in
             Self.misspelt(name).map {
                 ConfigurationError(
-                    "\(name.prefix(64)) in the service's unit", "is no setting of feltd; write \($0.environmentName)")
+                    "\(name.prefix(64)) in the service's unit", "is not a setting of feltd; write \($0.environmentName)"
+                )
             }
         }
     }

@@ -79,7 +79,7 @@ package struct Setting: Hashable, CaseIterable, ExpressibleByStringLiteral, Send
         guard let row = Row(named: name), row.setting != .config else {
             let shown = JoinToken.isMentioned(in: name) ? "the token" : quoted(name)
             let advice = Self.nearest(to: name).map { "did you mean \($0.rawValue)?" } ?? "see feltd --help"
-            throw ConfigurationError("--unset", "\(shown) is no stored setting; \(advice)")
+            throw ConfigurationError("--unset", "unknown setting \(shown); \(advice)")
         }
         self = row.setting
     }
@@ -87,14 +87,16 @@ package struct Setting: Hashable, CaseIterable, ExpressibleByStringLiteral, Send
     /// Says what a word outside any flag probably means.
     private static func problem(withStray word: String, after bareSwitch: Setting?) -> String {
         if let bareSwitch, let value = try? Bool(parsing: word) {
-            return "belongs to no flag; write \(bareSwitch.flag)=\(value)"
+            return "unexpected argument; write \(bareSwitch.flag)=\(value)"
         }
-        if JoinToken.isMentioned(in: word) { return "belongs to no flag; write --join before it" }
-        if let command = commands[word] { return "is no command of feltd; run `\(command)`" }
+        if JoinToken.isMentioned(in: word) { return "unexpected argument; write --join before it" }
+        if let command = commands[word] { return "unknown command; run `\(command)`" }
         if word == "up" { return "must be the first word; write `feltd up` and then the flags" }
-        if word == "network" { return "is no command of feltd; run `leasectl network`, or write --network" }
-        if let row = Row(named: word.prefix { $0 != "=" }) { return "lacks its dashes; write \(row.setting.flag)" }
-        return "belongs to no flag; write --FLAG=VALUE, and see feltd --help"
+        if word == "network" { return "unknown command; run `leasectl network`, or write --network" }
+        if let row = Row(named: word.prefix { $0 != "=" }) {
+            return "flags begin with two dashes; write \(row.setting.flag)"
+        }
+        return "unexpected argument; write --FLAG=VALUE, and see feltd --help"
     }
 
     /// What people mean who take feltd for the command line tool.

@@ -7,7 +7,7 @@ extension Setting {
         Row(.config, .path("file"), "JSON file with the same names as the flags."),
         Row(
             .instance, .text("name"),
-            "Name of this network, if the machine has several. Its files, devices and rules carry the name."
+            "Name of this network, if the machine has several. It is added to the names of files, devices and rules."
         ) { $0.use(try $1.instance()) },
         Row(.stateDir, .path("directory"), "Where identity and leases are kept (default: /var/lib/felt).") {
             $0.stateDirectory = try $1.path()
@@ -30,12 +30,16 @@ extension Setting {
         ) {
             ($0.request.ipv6Network, $0.wantsIPv6) = (try $1.ipv6Network(), true)
         },
-        Row("ipv6", .flag, "Give this machine's containers IPv6 beside IPv4.") { $0.wantsIPv6 = try $1.flag() },
-        Row(.subnet, .text("cidr"), "Hold this subnet and no other.") { $0.pinnedSubnet = try $1.block() },
-        Row(.observer, .flag, "Only route to the other machines; hold no subnet.") { $0.isObserver = try $1.flag() },
+        Row("ipv6", .flag, "Give this machine's containers IPv6 as well as IPv4 (dual-stack).") {
+            $0.wantsIPv6 = try $1.flag()
+        },
+        Row(.subnet, .text("cidr"), "Always use this subnet (a static lease).") { $0.pinnedSubnet = try $1.block() },
+        Row(.observer, .flag, "Route to the other machines without leasing a subnet.") {
+            $0.isObserver = try $1.flag()
+        },
         Row(
             "reclaim-after", .duration,
-            "How long an owner must be absent before its subnet may go to a machine without one (default: 60s)."
+            "How long a machine must be down before one that has no subnet may take its subnet (default: 60s)."
         ) { $0.reclaimAfter = try $1.duration(seconds: 1...31_536_000) },
         Row(.netConf, .path("file"), "Read flannel's net-conf.json."),
         Row(
@@ -56,24 +60,24 @@ extension Setting {
         Row(.directRouting, .flag, "Plain routes to on-link peers where they work, VXLAN otherwise.") {
             $0.request.directRouting = try $1.flag()
         },
-        Row(.wireguardPort, .number("port"), "UDP port of the WireGuard tunnel (default: that of gossip).") {
+        Row(.wireguardPort, .number("port"), "UDP port of the WireGuard tunnel (default: the port of --bind).") {
             ($0.wireGuardPort, $0.sharesPort) = (UInt16(try $1.number(in: 1...65_535)), false)
         },
-        Row(.requireEncryption, .flag, "Offer WireGuard, and send nothing to peers that do not.") {
+        Row(.requireEncryption, .flag, "Encrypt all traffic with WireGuard, and send nothing to machines without it.") {
             $0.requiresEncryption = try $1.flag()
         },
         Row("no-plain-routes", .flag, "With --backend auto, keep VXLAN between machines on one link.") {
             $0.usesPlainRoutes = try !$1.flag()
         },
-        Row("no-relay", .flag, "Do not pass encrypted packets on between machines that cannot reach each other.") {
+        Row("no-relay", .flag, "Do not relay traffic for machines that cannot reach each other.") {
             $0.relays = try !$1.flag()
         },
-        Row("metered", .flag, "Spare a mobile plan: keep up only the paths that containers use. Implies --no-relay.") {
+        Row("metered", .flag, "Save mobile data: keep a path open only while containers use it. Implies --no-relay.") {
             $0.isMetered = try $1.flag()
         },
         Row(
             .relayPorts, .text("first-last"),
-            "Pass encrypted packets on between machines behind NAT that cannot reach each other, through these UDP"
+            "Relay encrypted traffic between machines behind NAT that cannot reach each other, through these UDP"
                 + " ports."
         ) { $0.relayPorts = try $1.ports() },
         Row("client-port", .number("port"), "UDP port for the WireGuard apps of `leasectl client` (default: 8471).") {
@@ -85,18 +89,18 @@ extension Setting {
         Row("mtu", .number("n"), "MTU of the containers (default: the largest that fits the interface).") {
             $0.mtu = UInt32(try $1.mtu())
         },
-        Row("gbp", .flag, "VXLAN's group policy extension; give it on all machines.") { $0.gbp = try $1.flag() },
-        Row("learning", .flag, "Let the VXLAN device learn addresses from the packets it gets.") {
+        Row("gbp", .flag, "Use VXLAN's group policy extension. Set it on all machines.") { $0.gbp = try $1.flag() },
+        Row("learning", .flag, "Let the VXLAN device learn addresses from incoming packets.") {
             $0.learning = try $1.flag()
         },
         Row(
             "no-udp-checksum", .flag,
-            "No UDP checksum on VXLAN packets: for kernels that compute it wrong in their offload."
+            "Send VXLAN packets without a UDP checksum, for kernels with broken checksum offload."
         ) { $0.udpChecksum = try !$1.flag() },
         Row("blackhole", .flag, "Drop packets for unused addresses of this machine's subnet.") {
             $0.blackhole = try $1.flag()
         },
-        Row("ip-forward", .flag, "Turn IPv4 forwarding on, and with --ipv6 that of IPv6.") {
+        Row("ip-forward", .flag, "Enable IPv4 forwarding, and IPv6 forwarding with --ipv6.") {
             $0.forwards = try $1.flag()
         },
         Row(
@@ -104,7 +108,7 @@ extension Setting {
             "Machines to join, or the token that `leasectl token` prints: in a file of mode 0600, or (-) on "
                 + "standard input. Repeatable."
         ) { $0.joins = try $1.joinTargets(stateDirectory: $0.stateDirectory) },
-        Row("join-timeout", .duration, "How long to listen for a cluster before starting one (default: 3s).") {
+        Row("join-timeout", .duration, "How long to listen for a cluster before creating one (default: 3s).") {
             $0.joinTimeout = try $1.duration(seconds: 0...3_600)
         },
         Row("name", .text("name"), "This machine's name (default: the host name).") {
@@ -117,12 +121,12 @@ extension Setting {
         Row("iface-regex", .list("regex"), "Like --iface, by regular expression. Repeatable.") {
             $0.interfaceExpressions = try $1.expressions()
         },
-        Row("iface-can-reach", .text("address"), "The interface whose route reaches this address.") {
+        Row("iface-can-reach", .text("address"), "Use the interface that has the route to this address.") {
             $0.canReach = try $1.anyAddress()
         },
         Row(
             "public-ip", .text("address|name"),
-            "The address at which peers reach this machine, or a name that follows it."
+            "The address or dynamic DNS name at which other machines reach this one."
         ) {
             $0.publicName = try $1.publicName()
             if $0.publicName == nil { $0.publicIP = try $1.publicAddress() }
@@ -139,10 +143,10 @@ extension Setting {
         Row("no-discover", .flag, "Do not use multicast to look for missing peers on the local networks.") {
             $0.allowsMulticast = try !$1.flag()
         },
-        Row(.keyFile, .path("file"), "Cluster keys, one of 32 bytes in base64 a line; mode 0600.") {
+        Row(.keyFile, .path("file"), "File with the cluster's keys, one per line (32 bytes in base64); mode 0600.") {
             $0.keyFile = try $1.keyFile()
         },
-        Row(.insecure, .flag, "No cluster key: anyone who can reach the port can join.") {
+        Row(.insecure, .flag, "Use no cluster key: anyone who can reach the port can join.") {
             $0.insecure = try $1.flag()
         },
         Row("run-dir", .path("directory"), "Where the control socket is (default: /run/felt).") {
@@ -164,7 +168,7 @@ extension Setting {
         ) { $0.allowedSources = try $1.blocks() },
         Row(
             "no-tunnel-filter", .flag,
-            "Accept packets for containers from anyone, and pass on whatever comes out of a tunnel."
+            "Accept packets for containers from anyone, and forward all tunnel traffic unchecked."
         ) { $0.filtersTunnels = try !$1.flag() },
         Row("track-tunnel", .flag, "Keep VXLAN's own packets in connection tracking, for firewalls that need it.") {
             $0.tracksTunnel = try $1.flag()
@@ -173,8 +177,8 @@ extension Setting {
             "forward-containers", .flag,
             "While net.ipv4.ip_forward is 0, forward the containers' packets and no others."
         ) { $0.forwardsContainers = try $1.flag() },
-        Row("no-names", .flag, "Neither publish nor answer the names of containers.") { $0.hasNames = try !$1.flag() },
-        Row("dns-port", .number("port"), "Port at which dnsmasq answers for containers' names (default: 8453).") {
+        Row("no-names", .flag, "Turn off DNS names for containers.") { $0.hasNames = try !$1.flag() },
+        Row("dns-port", .number("port"), "Port on which dnsmasq answers DNS queries for containers (default: 8453).") {
             $0.dnsPort = UInt16(try $1.number(in: 1_024...65_535))
         },
         Row(.cniConf, .path("file"), "Keep a CNI configuration for container runtimes in this file.") {
@@ -184,7 +188,7 @@ extension Setting {
             "hooks", .path("directory"),
             "Run the executables in this directory on each event, with its JSON on their standard input."
         ) { $0.hooks = try $1.path() },
-        Row("control-group", .text("group"), "Let members of this group read over the control socket.") {
+        Row("control-group", .text("group"), "Give this group read-only access to the control socket.") {
             $0.controlGroup = try $1.group()
         },
         Row("log-level", .text("level"), "trace, debug, info, notice, warning, error or critical (default: info).") {

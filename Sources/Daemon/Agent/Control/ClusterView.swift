@@ -450,7 +450,7 @@ extension ClusterView {
         case .isPinned(let subnet):
             throw ControlError(
                 .conflict,
-                "\(node) is pinned to \(subnet); `leasectl reserve \(change.nodeID.short) any` ends that"
+                "\(node) is pinned to \(subnet); `leasectl reserve \(change.nodeID.short) any` unpins it"
             )
         case .notReady: throw ControlError(.conflict, "\(node) has not settled yet; try again in a few seconds")
         }

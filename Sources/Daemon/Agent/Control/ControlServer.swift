@@ -85,7 +85,7 @@ package final class ControlServer: Sendable {
     private func admit(_ connection: ControlConnection) {
         if makeRoom(for: connection), Threads.startIfPossible({ [self] in serve(connection) }) { return }
         remove(connection)
-        let error = ControlError(.unavailable, "feltd serves too many clients already; close one, or try again")
+        let error = ControlError(.unavailable, "feltd has too many clients; close one, or try again")
         _ = connection.sendNow(ControlReply.failure(error).line(id: nil))
         log("refused a client of the control socket: too many are connected")
     }

@@ -23,7 +23,7 @@ struct GuestOperations: Sendable {
         /// The guest would answer for the machine's name.
         func checkNoMachine(isCalled name: String) throws(ControlError) {
             guard machines.contains(name) else { return }
-            throw ControlError(.conflict, "a machine is called \(name); choose another name")
+            throw ControlError(.conflict, "a machine is already called \(name); choose another name")
         }
 
         func freeHost(for name: String, among guests: Guests) throws(ControlError) -> UInt32 {
@@ -44,7 +44,7 @@ struct GuestOperations: Sendable {
         let link = try link(to: target, outside: place.network)
         return change(dryRun: request.dryRun) { guests in
             guard !guests.clients.contains(where: { $0.name == name }) else {
-                throw ControlError(.conflict, "a client is called \(name); choose another name")
+                throw ControlError(.conflict, "a client is already called \(name); choose another name")
             }
             let previous = guests.devices.first { $0.name == name }
             if previous == nil { try place.checkNoMachine(isCalled: name) }
@@ -245,7 +245,7 @@ extension Guests {
 
     fileprivate func checkNew(name: String, key: [UInt8]) throws(ControlError) {
         if devices.contains(where: { $0.name == name }) {
-            throw ControlError(.conflict, "a device is called \(name); choose another name")
+            throw ControlError(.conflict, "a device is already called \(name); choose another name")
         }
         if let other = clients.first(where: { $0.name == name || $0.publicKey == key }) {
             let problem = other.name == name ? "the client \(name) exists" : "the client \(other.name) has this key"

@@ -239,10 +239,10 @@ extension ClusterView {
         case .absent:
             throw ControlError(
                 .unhealthy,
-                "\(node) is not reachable, and only it changes its own claim: try again when it is back, or take its claim "
+                "\(node) is not reachable, and only that machine can change its subnet: try again when it is back, or take the subnet "
                     + "back with `leasectl revoke \(peer.short)`")
         case .unanswered, .answered:
-            throw ControlError(.timedOut, "\(node) counts as alive and has not answered; try again")
+            throw ControlError(.timedOut, "\(node) seems to be up, but has not answered; try again")
         }
     }
 

@@ -369,7 +369,7 @@ package struct StartFailure: Error, Hashable, Sendable, CustomStringConvertible 
     }
 
     static let otherCluster = StartFailure(
-        "the token in --join is of another cluster than the one this node belongs to; to change clusters, run "
+        "the token in --join belongs to another cluster than this machine; to change clusters, run "
             + "`leasectl leave` here and join again: the node gets a new subnet", status: usage)
 
     static func contradiction(_ differences: [String]) -> StartFailure {

@@ -85,7 +85,7 @@ package struct ServiceEnvironment {
             return "has another setting inside its value; give each one a line, and check quotes and backslashes"
         }
         if let meant = meantName(entry.name), meant != entry.name {
-            return "sets \(entry.name), which is no setting of feltd; \(advice)"
+            return "sets \(entry.name), which is not a setting of feltd; \(advice)"
         }
         guard entry.name.hasPrefix("FELTD_") else {
             if value.trimmed.hasPrefix("--") {

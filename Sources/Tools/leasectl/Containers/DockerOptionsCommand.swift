@@ -10,7 +10,7 @@ struct DockerOptionsCommand: ParsableCommand {
         commandName: "docker-opts", abstract: "Print the options for dockerd.",
         discussion: """
             Reads subnet.env and prints an environment file, as flannel's mk-docker-opts.sh does; it needs no daemon. \
-            With neither -i nor -c it prints both forms. Exit status 4 while there is no lease, and so no subnet.env.
+            With neither -i nor -c it prints both forms. Exits with 4 if the machine has no lease yet.
 
             Example: leasectl docker-opts -d /run/docker_opts.env
             """)

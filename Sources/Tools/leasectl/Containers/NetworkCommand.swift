@@ -10,15 +10,16 @@ struct NetworkCommand: ParsableCommand {
     static let configuration = CommandConfiguration(
         commandName: "network", abstract: "Create a container runtime's network from this machine's subnet.",
         discussion: """
-            Makes a network `felt` (incus and lxd: `felt0`) from this machine's lease; containers on it are reached from all \
-            machines. Does nothing if it fits. After a change of the subnet it makes the network anew and moves the containers \
-            over, with the same host parts. Those of incus and lxd must be restarted, and are named; without an \
-            ipv4.address of their own they may get another host part.
+            Creates the network `felt` (Incus and LXD: `felt0`), whose containers all machines can reach. Does nothing \
+            if the network is already correct. If the subnet has changed, it recreates the network and reconnects the \
+            containers, keeping the host part of each address. Incus and LXD containers must then be restarted, and \
+            the command lists them. Their host part may change unless they set ipv4.address.
 
-            With --compose Docker gives each Compose project a network of the machine's subnet instead, without a change of \
-            the project's file. It writes Docker's daemon.json; restart Docker then. Later runs need no --compose.
+            With --compose, Docker instead gives each Compose project a part of the machine's subnet, and the Compose \
+            files stay unchanged. This edits Docker's daemon.json, so restart Docker afterwards. Later runs do not \
+            need --compose.
 
-            To follow changes of the lease: systemctl enable --now felt-network@docker
+            To run it whenever the subnet changes: systemctl enable --now felt-network@docker
 
             Example: leasectl network docker
             """)
@@ -123,7 +124,7 @@ struct NetworkCommand: ParsableCommand {
         try show(result, keepsSubnet: keepsSubnet, outdated: outdated)
         if !pinned.isEmpty {
             Console.note(
-                "recreate \(pinned.joined(separator: ", ")): at the next start podman 3 asks for the former --ip, and fails"
+                "recreate \(pinned.joined(separator: ", ")): at the next start podman 3 asks for the old --ip, and fails"
             )
         }
         if !forgotten.isEmpty {
@@ -306,7 +307,7 @@ struct NetworkCommand: ParsableCommand {
         if !result.toRecreate.isEmpty {
             let names = result.toRecreate.joined(separator: ", ")
             Console.note(
-                "recreate \(names): without a network until then, because of being started with the former one's ID")
+                "recreate \(names): a container that was started with the old network's ID cannot be reconnected")
         }
     }
 

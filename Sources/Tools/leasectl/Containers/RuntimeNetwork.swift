@@ -230,7 +230,8 @@ struct RuntimeNetwork {
         }
         guard label.contains(" mtu ") else {
             throw ControlError(
-                .conflict, "\(runtime.rawValue) has a network \(name) that leasectl did not make; choose another --name"
+                .conflict,
+                "\(runtime.rawValue) has a network \(name) that leasectl did not create; choose another --name"
             )
         }
         let hasSubnet = label.hasPrefix("\(lease.gateway)/\(lease.subnet.prefixLength) ")

@@ -20,7 +20,7 @@ struct ClientCommand: ParsableCommand {
 struct ListClients: ParsableCommand {
     static let configuration = CommandConfiguration(
         commandName: "list", abstract: "Show this machine's clients.",
-        discussion: "HANDSHAKE is the age of the last one. Example: leasectl client list")
+        discussion: "HANDSHAKE is the time since the client's last handshake. Example: leasectl client list")
     @OptionGroup(visibility: .hidden) var options: GlobalOptions
 
     func run() throws {
@@ -42,7 +42,8 @@ struct AddClient: ParsableCommand {
         commandName: "add", abstract: "Add a client, and print its configuration.",
         discussion: """
             The configuration holds the client's private key, which is stored nowhere else. For a phone, pipe it into \
-            `qrencode -t ansiutf8`. It names this machine's subnet, so the command pins that.
+            `qrencode -t ansiutf8`. The configuration also contains this machine's subnet, so the command makes that \
+            lease static.
 
             Example: leasectl client add laptop --endpoint hq.example.org >laptop.conf
             """)
@@ -51,7 +52,7 @@ struct AddClient: ParsableCommand {
         help: ArgumentHelp(
             "Where the client reaches this machine (default: its public address).", valueName: "host[:port]"))
     var endpoint: String?
-    @Option(help: ArgumentHelp("The client's own key. Otherwise a new pair is made.", valueName: "key"))
+    @Option(help: ArgumentHelp("The client's own key. Without it, a new key pair is generated.", valueName: "key"))
     var publicKey: String?
     @Option(help: ArgumentHelp("A DNS server for all of the client's queries, as phones need.", valueName: "address"))
     var dns: String?
@@ -136,7 +137,8 @@ struct AddClient: ParsableCommand {
 
 struct RemoveClient: ParsableCommand {
     static let configuration = CommandConfiguration(
-        commandName: "remove", abstract: "Cut a client off.", discussion: "Example: leasectl client remove laptop")
+        commandName: "remove", abstract: "Remove a client, and end its access.",
+        discussion: "Example: leasectl client remove laptop")
     @OptionGroup var guest: GuestOptions
     @Argument(help: "The client's name.")
     var name: String

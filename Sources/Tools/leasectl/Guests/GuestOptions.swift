@@ -7,7 +7,7 @@ internal import Inspection
 /// The options of the commands that change this machine's devices and clients.
 struct GuestOptions: ParsableArguments {
     @OptionGroup(visibility: .hidden) var options: GlobalOptions
-    @Flag(help: "Only say what would happen.")
+    @Flag(help: "Only print what would happen.")
     var dryRun = false
 
     /// The rules of other firewalls can take far longer than --timeout's default.

@@ -5,7 +5,7 @@ internal import POSIX
 
 struct NamesCommand: ParsableCommand {
     static let configuration = CommandConfiguration(
-        commandName: "names", abstract: "Show, answer and publish the names of containers.",
+        commandName: "names", abstract: "Show, serve and publish the DNS names of containers.",
         discussion: """
             A container db on the machine shop2 is called db.felt.internal and db.shop2.felt.internal on all machines.
 
@@ -18,7 +18,7 @@ struct NamesCommand: ParsableCommand {
 struct ListNames: ParsableCommand {
     static let configuration = CommandConfiguration(
         commandName: "list", abstract: "Show the names of the containers on all machines.",
-        discussion: "STATE is that of the container's machine. Example: leasectl names list db -o wide")
+        discussion: "STATE describes the container's machine. Example: leasectl names list db -o wide")
     @OptionGroup(visibility: .hidden) var options: GlobalOptions
     @Argument(help: "Only the containers with this name, such as db or db.shop2.")
     var name: String?
@@ -45,7 +45,7 @@ struct ServeNames: ParsableCommand {
     static let configuration = CommandConfiguration(
         commandName: "serve", abstract: "Answer this machine's DNS queries for containers' names.",
         discussion: """
-            Runs dnsmasq in the foreground, and has feltd divert queries for felt.internal and for the cluster's \
+            Runs dnsmasq in the foreground, and has feltd redirect queries for felt.internal and for the cluster's \
             addresses to it. Other queries are not affected. It waits for feltd to start, and keeps answering while \
             feltd is down. With systemd, felt-dns.service runs it.
 
@@ -62,7 +62,7 @@ struct WatchNames: ParsableCommand {
     static let configuration = CommandConfiguration(
         commandName: "watch", abstract: "Publish the names of a runtime's containers.",
         discussion: """
-            Runs in the foreground, and keeps a file in /run/felt/names.d equal to the running containers. With \
+            Runs in the foreground, and lists the running containers in a file in /run/felt/names.d. With \
             systemd, `leasectl network` enables felt-names@RUNTIME.service, which runs it. Use cni for Nomad.
 
             Example: leasectl names watch docker

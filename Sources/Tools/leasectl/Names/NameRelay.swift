@@ -39,7 +39,7 @@ struct NameRelay: ParsableCommand {
             guard let port = try RelaySocket.listening(SOCK_STREAM, .v4, port: 0).port, port != taken else { continue }
             if (try? RelaySocket.listening(SOCK_DGRAM, .v4, port: port)) != nil { return port }
         }
-        throw ControlError(.failed, "no port of 127.0.0.1 is free; end the program that takes them all")
+        throw ControlError(.failed, "no port of 127.0.0.1 is free; stop the program that uses them all")
     }
 
     func run() throws {

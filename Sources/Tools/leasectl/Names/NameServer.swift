@@ -54,7 +54,7 @@ struct NameServer {
                 guard let status = try client.call(ControlMethods.status).names else { throw ControlError.namesAreOff }
                 if hasAsked, status.divertedPort == status.port { return (status.suffix, status.port) }
                 if hasAsked, let problem = status.diversionProblem {
-                    throw ControlError(.unhealthy, "feltd cannot divert queries: \(problem)")
+                    throw ControlError(.unhealthy, "feltd cannot redirect queries: \(problem)")
                 }
                 try Self.checkFree(status.port)
                 _ = try client.call(ControlMethods.serveNames)

@@ -148,11 +148,9 @@ extension Integration {
                 let events: [EventInfo] = try one.leasectl.decode(["events"])
                 return events.filter { $0.node == "n2" && $0.kind.rawValue.hasPrefix("member") }.map(\.kind)
             }
-            try two.namespace.mustRun([
-                "nft", "add table inet cut { chain in { type filter hook input priority 0; policy drop; }; }",
-            ])
+            try lab.partition([one], [two])
             try await waitUntil("n2 is down", history()) { $0 == [.memberUnreachable] }
-            try two.namespace.mustRun(["nft", "delete table inet cut"])
+            try lab.heal()
             try await waitUntil("n2 is back", history()) { $0 == [.memberUnreachable, .memberAlive] }
             try two.stop()
             try await waitUntil("n2 has stopped", history()) { $0.last == .memberLeft }

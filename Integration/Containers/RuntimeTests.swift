@@ -1,4 +1,5 @@
 internal import Addressing
+internal import ControlAPI
 internal import TestNeeds
 import Testing
 
@@ -209,7 +210,7 @@ extension Integration {
                 let node = lab.nodes[0]
                 try await node.bringUp()
                 func trialRoute() throws -> String {
-                    try node.namespace.mustRun(["ip", "route", "show", "tos", "0x1c"]).lines.joined()
+                    try node.namespace.ip("route show tos 0x1c").lines.joined()
                 }
                 try await waitUntil("there is a route for tests of plain routes", trialRoute()) { !$0.isEmpty }
                 let route = try trialRoute()

@@ -206,7 +206,7 @@ extension Integration {
 
         @Test func `with auto, eight Compose projects get a network, also after an upgrade`() async throws {
             try await Lab.with(nodes: 1) { lab in
-                lab.configure { $0.extra = ["--backend", "auto"] }
+                lab.configure { $0.backend = .auto }
                 let node = lab.nodes[0]
                 try await node.bringUp()
                 func trialRoute() throws -> String {

@@ -23,6 +23,18 @@ import Testing
         #expect(services == expected.split(separator: " ", omittingEmptySubsequences: false).map(String.init))
     }
 
+    @Test(arguments: ["tcp,udp/53", "TCP udp:53", "53/udp,tcp", "tcp,icmp,udp/53"])
+    func `a port that may belong to two protocols is refused with both spellings`(text: String) throws {
+        let error = try #require(throws: ControlError.self) { try TypedServices.parse([text]) }
+        #expect(error.message.contains("write tcp/53,udp/53 for the same ports, or tcp/1-65535,udp/53 for every TCP"))
+    }
+
+    @Test(arguments: [([], "any"), (["tcp", "udp"], "tcp,udp"), (["tcp", "udp/53"], "tcp/1-65535,udp/53")])
+    func `a listed rule can be typed again`(services: [String], word: String) throws {
+        #expect(TypedServices.words(for: services) == word)
+        #expect(try TypedServices.words(for: TypedServices.parse([word]) ?? []) == word)
+    }
+
     @Test(arguments: [
         ("up", "feltd up"), ("ls", "leasectl list"), ("nodes", "leasectl members"), ("node list", "leasectl members"),
         ("--timeout 3 node ls", "leasectl members"), ("invite list", "leasectl access"),

@@ -37,6 +37,7 @@ package enum TypedServices {
     /// - Returns: nil for all traffic, which no words mean too.
     package static func parse(_ words: [String]) throws(ControlError) -> [String]? {
         guard !words.isEmpty, words.map({ $0.trimmed.lowercased() }) != [any] else { return nil }
+        try refuseTwoReadings(words)
         let services = translate(words)
         if let wrong = services.first(where: { AllowRule.Service(parsing: $0) == nil }) {
             throw ControlError(
@@ -45,9 +46,42 @@ package enum TypedServices {
         return services
     }
 
+    /// The services of a rule as one word that `parse` takes.
+    package static func words(for services: [String]) -> String {
+        let known = services.compactMap { AllowRule.Service(parsing: $0) }
+        if known.count < services.count { return services.joined(separator: ",") }
+        return known.isEmpty ? any : known.words
+    }
+
+    /// Refuses `tcp,udp/53` and `53/tcp,udp`: the port may belong to both protocols, or to one.
+    private static func refuseTwoReadings(_ words: [String]) throws(ControlError) {
+        let texts = entries(in: words).map { $0.lowercased() }
+        for (place, whole) in texts.enumerated() where ["tcp", "udp"].contains(whole) {
+            for (index, text) in texts.enumerated() {
+                let transport: Substring
+                let ports: Substring
+                switch Entry(text) {
+                case .leading(let named, let numbers) where index > place: (transport, ports) = (named, numbers)
+                case .trailing(let named, let numbers) where index < place: (transport, ports) = (named, numbers)
+                default: continue
+                }
+                guard transport != whole, ports != "*" else { continue }
+                let other = service(transport, ports)
+                throw ControlError(
+                    .badRequest,
+                    "\(quoted(texts.joined(separator: ","))) can be read in two ways; write \(service(whole[...], ports)),\(other) "
+                        + "for the same ports, or \(whole)/1-65535,\(other) for every \(whole.uppercased()) port")
+            }
+        }
+    }
+
+    private static func entries(in words: [String]) -> [String] {
+        words.flatMap { $0.split { $0 == "," || $0.isWhitespace } }.map(\.trimmed).filter { !$0.isEmpty }
+    }
+
     /// The first entry with two ports around a colon, with which Docker maps one port to another.
     package static func portMapping(in words: [String]) -> String? {
-        words.flatMap { $0.split { $0 == "," || $0.isWhitespace } }.map { String($0) }.first { text in
+        entries(in: words).first { text in
             switch Entry(text) {
             case .leading(_, let ports), .ports(let ports): ports.contains(":")
             case .trailing, .other: false
@@ -58,7 +92,7 @@ package enum TypedServices {
     /// Leaves what it does not understand as it is. Empty lists give one empty entry: they are more likely a script's
     /// mistake than a wish.
     package static func translate(_ words: [String]) -> [String] {
-        let texts = words.flatMap { $0.split { $0 == "," || $0.isWhitespace } }.map(\.trimmed).filter { !$0.isEmpty }
+        let texts = Self.entries(in: words)
         guard !texts.isEmpty else { return [""] }
         let entries = texts.map(Entry.init)
         return entries.indices.map { index in

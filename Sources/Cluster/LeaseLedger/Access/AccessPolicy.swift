@@ -88,7 +88,7 @@ package struct AccessPolicy: Hashable, Sendable {
 
     /// The rule as an operator writes it: "allow shops hq tcp/5432".
     package func words(of rule: AllowRule) -> String {
-        let services = rule.services.isEmpty ? "" : " " + rule.services.map(\.description).joined(separator: ",")
+        let services = rule.services.isEmpty ? "" : " " + rule.services.words
         return "allow \(name(of: rule.from)) \(name(of: rule.to))\(services)"
     }
 }
@@ -183,4 +183,13 @@ package struct AllowRule: Hashable, Sendable {
 
     /// Whether the rule allows at least a part of the service.
     package func allows(_ service: Service) -> Bool { services.isEmpty || services.contains(where: service.overlaps) }
+}
+
+extension [AllowRule.Service] {
+    /// The list as an operator writes it. Beside ports, a whole protocol shows its range: `tcp,udp/53` reads like one port.
+    package var words: String {
+        let texts = map(\.description)
+        let hasPorts = texts.contains { $0.contains("/") }
+        return texts.map { hasPorts && ["tcp", "udp"].contains($0) ? "\($0)/1-65535" : $0 }.joined(separator: ",")
+    }
 }

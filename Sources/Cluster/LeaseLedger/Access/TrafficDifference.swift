@@ -138,6 +138,6 @@ extension Grant {
             ports.ranges.map { UInt16($0.lowerBound)...UInt16($0.upperBound - 1) }
         }
         let services = ranges(tcp).map(AllowRule.Service.tcp) + ranges(udp).map { .udp($0) } + (icmp ? [.icmp] : [])
-        return services.isEmpty ? nil : services.map(\.description).joined(separator: ",")
+        return services.isEmpty ? nil : services.words
     }
 }

@@ -161,7 +161,7 @@ struct AccessFileOperations: Sendable {
             return "group \(group) = " + members.map { words.word(for: .machine($0)) }.sorted().joined(separator: " ")
         }
         let ruleLines = roster.rules.map { rule in
-            let services = rule.services.isEmpty ? "any" : rule.services.map(\.description).joined(separator: ",")
+            let services = rule.services.isEmpty ? "any" : rule.services.words
             return "allow \(words.word(for: rule.from)) \(words.word(for: rule.to)) \(services)"
         }
         let parts = [groupLines, ruleLines.sorted()].filter { !$0.isEmpty }

@@ -237,6 +237,9 @@ struct AccessOperations: Sendable {
         var result = proposal.result
         let verb = isRemoval ? "is removed" : result.changed ? "is added" : "stands already"
         result.message = "`\(policy.words(of: rule))` \(verb)"
+        for whole in rule.services.map(\.description) where !isRemoval && ["tcp", "udp"].contains(whole) {
+            result.notes.append("it opens every \(whole.uppercased()) port")
+        }
         for word in Set([request.from, request.to].map { $0.trimmed.lowercased() }).sorted()
         where !isRemoval && (try? view.meanings(of: word).count) ?? 0 > 1 {
             result.notes.append("\(word) means the group here; \(view.disambiguation(word))")

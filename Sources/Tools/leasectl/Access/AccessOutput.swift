@@ -1,5 +1,6 @@
 internal import Addressing
 internal import ControlAPI
+internal import Inspection
 
 extension OperationOptions {
     /// Changes the roster and prints the effect. With --wait it returns when every live member enforces the change.
@@ -134,7 +135,7 @@ extension GlobalOptions {
                 return [invitation.id, list(invitation.groups), "\(invitation.used) \(limit)", expires ?? "never"]
             })
         let recovered = info.generation ?? 1 > 1 ? " (after a recovery)" : ""
-        let rules = info.rules.map { "allow \($0.from) \($0.to) \(list($0.services, or: ""))".trimmed.shown + "\n" }
+        let rules = info.rules.map { "allow \($0.from) \($0.to) \(TypedServices.words(for: $0.services))".shown + "\n" }
         return [
             refusal + "Admin: \(admin.shown)\(recovered). Roster version: \(version)\n", text(machines),
             text(waitingIn: info), info.invitations.isEmpty ? "" : text(invitations),

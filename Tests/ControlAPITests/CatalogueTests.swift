@@ -25,7 +25,7 @@ import Testing
             "names-not-diverted", "names-unanswered", "names-no-nameserver", "names-watcher-down", "names-skipped",
             "guests-unserved", "guest-suspended", "client-outdated",
             "device-silent", "device-moved", "device-unforwarded", "guest-address-taken", "metered-over-budget",
-            "forward-drop", "rule-skipped", "public-ip-missing", "connections-refused",
+            "forward-drop", "rule-skipped", "public-ip-missing", "connections-refused", "roster-refused",
         ]
         let numbers = Problem.all.compactMap { problem in problem.number.map { (problem.name, Int($0)) } }
         #expect(numbers.sorted { $0.1 < $1.1 }.map(\.0) == names)

@@ -78,6 +78,9 @@ package struct AccessKeeper: Sendable {
     /// The machines that this one knew as removed, and that a recovery has listed again.
     package private(set) var restored: Set<NodeID> = []
 
+    /// A later version of the admin that this machine does not apply, because it lacks a removal or an edit.
+    package private(set) var refusedVersion: UInt64?
+
     /// The records that the roster did not list when it began to apply. The table may have dropped them since.
     package private(set) var unlistedRecords: [NodeRecord] = []
 
@@ -353,7 +356,11 @@ package struct AccessKeeper: Sendable {
                 return save(merged, isProposal: true)
             }
             markExamined(theirs.stamp)
-            guard theirs.stamp >= own.stamp, theirs.roster.covers(own.roster) else { return }
+            guard theirs.stamp >= own.stamp else { return }
+            guard theirs.roster.covers(own.roster) else {
+                if !isAdmin { refusedVersion = theirs.stamp.version }
+                return
+            }
             if isAdmin, theirs.stamp > own.stamp { keepBackup(own) }
         }
         var theirs = theirs
@@ -384,6 +391,7 @@ package struct AccessKeeper: Sendable {
         if let signed { markExamined(signed.stamp) }
         (anchor, signed, keys) = (new.stamp.anchor, new.signed, new.keys)
         knocker.forgetRefusal()
+        refusedVersion = nil
         unlistedRecords = situation?.table.all.filter { new.roster.machines[$0.nodeID] == nil }.map(\.record) ?? []
         restored = restored.union(former.map(new.roster.undoneRemovals) ?? []).filter { new.roster.machines[$0] != nil }
         fetcher.cancel(upTo: new.stamp)

@@ -17,6 +17,13 @@ package struct RosterEdit: Hashable, Sendable {
     package let change: Change
 
     package init(id: UInt64, change: Change) { (self.id, self.change) = (id, change) }
+
+    fileprivate var concernsContainer: Bool {
+        switch change {
+        case .allow(let rule), .disallow(let rule): rule.to.container != nil
+        case .groups, .remove, .undoRemoval: false
+        }
+    }
 }
 
 extension Roster {
@@ -54,7 +61,14 @@ extension Roster {
     }
 
     /// Whether this roster knows every removal and edit of another version of its admin.
+    ///
+    /// An admin that has gone back to 0.3 keeps the rules for containers, but drops their edits. That undoes nothing
+    /// while those rules are the same.
     package func covers(_ other: Roster) -> Bool {
-        missingRemovals(of: other).isEmpty && missingEdits(of: other).isEmpty
+        guard missingRemovals(of: other).isEmpty else { return false }
+        let missing = missingEdits(of: other)
+        return missing.isEmpty || missing.allSatisfy(\.concernsContainer) && containerRules == other.containerRules
     }
+
+    private var containerRules: Set<AllowRule> { Set(rules.filter { $0.to.container != nil }) }
 }

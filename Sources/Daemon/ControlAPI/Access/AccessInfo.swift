@@ -126,6 +126,8 @@ package struct AccessStatus: Codable, Hashable, Sendable {
     package var cure: Cure?
     /// A member that follows another admin, because access was enabled twice.
     package var rival: String?
+    /// A later version of the admin that this node refuses, because it lacks an earlier change.
+    package var refusedVersion: UInt64?
     /// The IDs of removed machines that a recovery has listed again since feltd started.
     package var restored: [NodeIdentifier]?
     /// On the admin: the latest machines that wait for approval, the latest first.

@@ -26,6 +26,11 @@ extension Problem {
     package static let trustsRemoved = Problem(
         "trusts-removed", .report(11, .failure), "still trusts a removed machine",
         cure: .byHand("remove it again, or restart feltd"), findingID: "removal-undone")
+    package static let refusesRoster = Problem(
+        "roster-refused", .report(49, .failure), "ignores the admin's changes, which lack an earlier one",
+        cure: .byHand(
+            "upgrade the admin if it has gone back; a restored admin catches up once it reaches this machine"),
+        hasCheck: false)
     package static let alone = Problem(
         "alone", .report(12, .failure), "has a new subnet that no peer has confirmed",
         cure: .byHand("connect it to a member; until then its containers get no answers"), hasCheck: false)
@@ -366,7 +371,8 @@ extension Problem {
         cure: .run("echo nameserver 127.0.0.1 >>/etc/resolv.conf", note: "it must be among the first three"),
         group: .names)
     package static let namesWatcherDown = Problem(
-        "names-watcher-down", .report(35, .failure), "does not publish its containers' names",
+        "names-watcher-down", .report(35, .failure),
+        "does not publish its containers' names, so rules for them open nothing",
         cure: .byHand("start `felt-names@RUNTIME`"), group: .names)
     package static let namesSkipped = Problem(
         "names-skipped", .report(36, .failure), "cannot read or write a file with names",
@@ -422,7 +428,8 @@ extension Problem {
         cure: .byHand("accept the connections that feltd translates; it limits them to the device's services"))
 
     package static let all: [Problem] = [
-        .notReady, .noSubnet, .departed, .refused, .banned, .trustsRemoved, .alone, .split, .accessWaiting,
+        .notReady, .noSubnet, .departed, .refused, .banned, .trustsRemoved, .refusesRoster, .alone, .split,
+        .accessWaiting,
         .seedsSilent, .gossipVersion, .machineWaiting, .recoveryUnprepared, .keyUnknown, .membersFull, .cloneName,
         .cloneFingerprint, .poolLow, .poolFull, .versionsDiffer, .conflict, .oldRoster, .ignoresRules, .store,
         .storeUnreadable,

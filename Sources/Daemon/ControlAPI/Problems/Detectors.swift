@@ -46,7 +46,8 @@ package protocol ProblemDetector: Sendable {
 package enum Detectors {
     /// In the order in which `status` lists their problems.
     package static let all: [any ProblemDetector] = [
-        banned, departed, refused, alone, trustsRemoved, store, unenforced, dataplane, noSubnet, notReady, forwarding,
+        banned, departed, refused, alone, trustsRemoved, refusesRoster, store, unenforced, dataplane, noSubnet,
+        notReady, forwarding,
         ipv6Unusable, addressLost, routeMissing, conntrackFull, containersStale, overlapRoute, hiddenSubnet,
         guestAddressTaken, containersCut, ipv6Forward, ipv6Bridge, namesWatcherDown, namesNoDnsmasq, namesUnanswered,
         namesNoNameserver, seedsSilent, forwardDrop, connectionsRefused, ruleSkipped, noPath, publicIPMissing,
@@ -62,6 +63,7 @@ package enum Detectors {
     package static let refused = Detector(.refused, one: { $0.status?.access?.refusal })
     package static let alone = Detector(.alone, if: { $0.status?.alone == true })
     package static let trustsRemoved = Detector(.trustsRemoved, all: { $0.status?.access?.restored })
+    package static let refusesRoster = Detector(.refusesRoster, one: { $0.status?.access?.refusedVersion })
     package static let split = Detector(.split, one: { $0.status?.access?.rival })
     package static let accessWaiting = Detector(.accessWaiting, if: lacksRoster)
     package static let gossipVersion = Detector(.gossipVersion, all: { $0.status?.incompatiblePeers })

@@ -38,7 +38,7 @@ package struct NameLabel: Hashable, Sendable, CustomStringConvertible {
 /// The names of one machine's containers. Each is encoded as: address · length 1 · label.
 ///
 /// A guest's name is followed by one with the label `!device` or `!client`, and that of a lost device also by `!lost`.
-/// Earlier releases skip these as malformed.
+/// `!stale` follows a name whose watcher has ended. Earlier releases skip these as malformed.
 package struct NameList: Sendable {
     package struct Entry: Hashable, Sendable {
         package var label: NameLabel
@@ -47,6 +47,8 @@ package struct NameList: Sendable {
         package var guest: GuestKind?
         /// Whether it is a device that its machine does not reach.
         package var isLost: Bool
+        /// Whether its watcher has ended, so that no allow rule opens it.
+        package var isStale = false
 
         package init(label: NameLabel, address: AnyIPAddress, guest: GuestKind? = nil, isLost: Bool = false) {
             self.label = label
@@ -57,7 +59,8 @@ package struct NameList: Sendable {
 
         /// The texts that follow the address in the encoded list.
         fileprivate var texts: [String] {
-            [label.description, guest?.mark, isLost ? NameList.lostMark : nil].compactMap(\.self)
+            [label.description, guest?.mark, isLost ? NameList.lostMark : nil, isStale ? NameList.staleMark : nil]
+                .compactMap(\.self)
         }
         fileprivate var encodedLength: Int { texts.reduce(0) { $0 + 2 + address.family.bitWidth / 8 + $1.utf8.count } }
     }
@@ -69,6 +72,7 @@ package struct NameList: Sendable {
     }
 
     private static let lostMark = "!lost"
+    private static let staleMark = "!stale"
     /// Bytes of an encoded list.
     package static let longest = DocumentKind.names.longestBody
     /// The most bad lines that are reported for one source.
@@ -85,13 +89,11 @@ package struct NameList: Sendable {
         while let address = try? reader.address(), let length = try? reader.integer(UInt8.self),
             let bytes = try? reader.slice(Int(length))
         {
-            if entries.last?.address == address,
-                let kind = GuestKind.allCases.first(where: { $0.mark.utf8.elementsEqual(bytes) })
-            {
-                entries[entries.count - 1].guest = kind
-            }
-            if entries.last?.address == address, Self.lostMark.utf8.elementsEqual(bytes) {
-                entries[entries.count - 1].isLost = true
+            if entries.last?.address == address, bytes.first == UInt8(ascii: "!") {
+                let (mark, last) = (String(decoding: bytes, as: UTF8.self), entries.count - 1)
+                if let kind = GuestKind.allCases.first(where: { $0.mark == mark }) { entries[last].guest = kind }
+                if mark == Self.lostMark { entries[last].isLost = true }
+                if mark == Self.staleMark { entries[last].isStale = true }
             }
             guard subnets[address.family]?.contains(address) == true, let label = NameLabel(exactly: bytes)
             else { continue }
@@ -103,9 +105,10 @@ package struct NameList: Sendable {
     /// Reads texts with lines of `ADDRESS NAME…`. Short texts come first, so that a long one cannot displace them.
     /// - Parameters:
     ///   - sources: the texts, by what problems call them.
+    ///   - stale: the sources whose watcher has ended. They come last.
     ///   - guests: these come before all texts.
     package init(
-        sources: [String: String], guests: [Entry] = [], in subnets: [AnyIPBlock],
+        sources: [String: String], stale: Set<String> = [], guests: [Entry] = [], in subnets: [AnyIPBlock],
         spelling: NameSpelling = NameSpelling()
     ) {
         var seen = Set(guests.map { Entry(label: $0.label, address: $0.address) })
@@ -115,7 +118,8 @@ package struct NameList: Sendable {
             room -= guest.encodedLength
             entries.append(guest)
         }
-        for (source, text) in sources.sorted(by: { ($0.value.utf8.count, $0.key) < ($1.value.utf8.count, $1.key) }) {
+        let ordered = sources.sorted { ($0.value.utf8.count, $0.key) < ($1.value.utf8.count, $1.key) }
+        for (source, text) in ordered.filter({ !stale.contains($0.key) }) + ordered.filter({ stale.contains($0.key) }) {
             var (faults, excess) = (0, 0)
             let lines = text.split(omittingEmptySubsequences: false, whereSeparator: \.isNewline)
             for (number, line) in zip(1..., lines) {
@@ -124,13 +128,15 @@ package struct NameList: Sendable {
                     faults += 1
                     if faults <= Self.maxProblems { problems.append("\(source), line \(number): \(problem)") }
                 }
-                for entry in found where !seen.contains(entry) {
+                for name in found where !seen.contains(name) {
+                    var entry = name
+                    entry.isStale = stale.contains(source)
                     guard entry.encodedLength <= room else {
                         excess += 1
                         continue
                     }
                     room -= entry.encodedLength
-                    seen.insert(entry)
+                    seen.insert(name)
                     entries.append(entry)
                 }
             }

@@ -23,7 +23,8 @@ package struct Goal: Equatable, Sendable {
         let framePort: UInt16?
         /// Where this machine answers for containers' names.
         let namePort: UInt16?
-        let namedAddresses: [String: Set<AnyIPAddress>]
+        /// The containers' addresses by name. Nil with --no-names.
+        let namedAddresses: [String: Set<AnyIPAddress>]?
         let guests: Guests
         let followedDevices: [DeviceLink: DeviceTracker.Memory]
         /// The guests for which the firewall has rules. Only they get routes.
@@ -121,11 +122,29 @@ package struct Goal: Equatable, Sendable {
         plan.filter?.hasIPv6Gateways = input.underlay.address.family == .v6 || configuration.secondAddress != nil
         if let access = input.access {
             var rules = AccessRules(access, configuration, probePort: options.port, allowed: options.allowedSources)
-            rules.named = sources.namedAddresses
+            if let containers = sources.namedAddresses {
+                rules.named = addresses(openedBy: access, containers, guests, in: configuration.ownPrefixes)
+            }
             plan.enforce(rules)
         }
         if let guests { plan.admit(guests) }
         return plan
+    }
+
+    /// The addresses of the containers and devices that rules name. Other names do not concern the firewall.
+    private static func addresses(
+        openedBy access: AccessPlan, _ containers: [String: Set<AnyIPAddress>], _ guests: GuestPlan?,
+        in subnets: [AnyIPBlock]
+    ) -> [String: Set<AnyIPAddress>] {
+        var named: [String: Set<AnyIPAddress>] = [:]
+        for name in access.policy.containers(on: access.own) {
+            var addresses = (containers[name] ?? []).filter { address in subnets.contains { $0.contains(address) } }
+            if let guests, let device = guests.devices.first(where: { $0.name == name }) {
+                addresses.insert(.v4(guests.address(of: device)))
+            }
+            if !addresses.isEmpty { named[name] = addresses }
+        }
+        return named
     }
 
     /// WireGuard has a flow of its own unless both nodes use gossip's port for it. That flow takes the adjacent port.

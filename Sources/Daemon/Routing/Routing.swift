@@ -43,7 +43,7 @@ package struct Routing: Sendable {
     private var framePort: UInt16?
     private var awaitsFrameSocket = false
     private var namePort: UInt16?
-    private var namedAddresses: [String: Set<AnyIPAddress>] = [:]
+    private var namedAddresses: [String: Set<AnyIPAddress>]?
     private var sideInterfaces: [String] = []
     @Indirect private var guestKeeper: GuestKeeper
     /// Whether no other network or program uses what this network needs.
@@ -92,6 +92,7 @@ package struct Routing: Sendable {
         pathMemory = PathMemory(stored: left.paths)
         frames = FrameRouter(nodeID: nodeID, relays: false)
         namePort = left.namePort
+        namedAddresses = left.namedAddresses
         auditedAt = now
         guestKeeper = GuestKeeper(left.guests, devices: left.devices, mark: options.firstRecord.guestMark)
         hasChoiceOfUnderlay = attachment.hasChoice && !options.isBound

@@ -51,6 +51,8 @@ extension Routing {
         package var routeMTUs: [IPv4Block: UInt32] = [:]
         package var plainRoutes: [IPv4Block: PlainRouteState] = [:]
         package var namePort: UInt16?
+        /// See `Input.namedAddresses`. Nil with --no-names.
+        package var namedAddresses: [String: Set<AnyIPAddress>]?
         package var guests = GuestReading()
         package var devices = DeviceTracker()
 
@@ -86,7 +88,7 @@ extension Routing {
         case resolved(NodeID, [AnyIPAddress])
         /// This machine answers for containers' names at this port from now on.
         case namePort(UInt16)
-        /// The addresses of this machine's containers and devices, by the names that allow rules have.
+        /// The addresses of this machine's containers, by name.
         case namedAddresses([String: Set<AnyIPAddress>])
         /// Peers' packets for the underlay's address also come in on these interfaces.
         case sideInterfaces([String])

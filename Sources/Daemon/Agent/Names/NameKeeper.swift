@@ -18,9 +18,11 @@ struct NameKeeper {
         var guests: [NameList.Entry]
         var machines: [NodeID: NameDirectory.Machine]
         var machineNames: MachineNames
-        /// The names of this machine's containers that allow rules have.
-        var namesInRules: Set<String> = []
+        var rules = Rules.unmanaged
     }
+
+    /// What the cluster's allow rules name on this machine.
+    enum Rules { case unmanaged, forMachine, forContainers }
 
     private let files: NameFiles
     private let log: Logger
@@ -40,7 +42,7 @@ struct NameKeeper {
     /// The encoded list of this machine.
     private(set) var ownList: [UInt8]?
     private(set) var status: NamesStatus
-    /// The addresses of `namesInRules`.
+    /// The containers' addresses by all their names, so that a new rule finds them at once. Empty in an open cluster.
     private(set) var namedAddresses: [String: Set<AnyIPAddress>] = [:]
 
     private static let maxProblems = 20
@@ -59,16 +61,21 @@ struct NameKeeper {
         // A machine can run out of inotify instances. Then the folder is read every second.
         let lacksWatch = last != nil && watch == nil
         // No event tells that a watcher has begun or ended, and rules depend on that.
-        let polls = hasFailed || lacksWatch || last?.namesInRules.isEmpty == false
+        let awaitsWatcher = last?.rules == .forContainers || !store.staleSources.isEmpty
+        let polls = hasFailed || lacksWatch || awaitsWatcher
         poll(&waited, 2, polls ? 1_000 : -1)
     }
 
     mutating func keepFiles(_ situation: Situation) {
-        let isNew = situation.ownSubnets != last?.ownSubnets || situation.guests != last?.guests
+        let isNew =
+            situation.ownSubnets != last?.ownSubnets || situation.guests != last?.guests
+            || situation.rules != last?.rules
         let mayDiffer = watch?.consumeChanges() != false || hasFailed || isNew
         var problems: [String] = []
+        var isRead = false
         do throws(SystemFailure) {
-            if mayDiffer { try readSources(situation) }
+            if mayDiffer { try readSources() }
+            isRead = mayDiffer
             let changed = directory.update(situation.machines)
             if !changed.isEmpty { status.revision = .random(in: .min ... .max) }
             if !changed.isEmpty || situation.machineNames != last?.machineNames {
@@ -79,7 +86,8 @@ struct NameKeeper {
         } catch {
             problems = ["names cannot be written in \(Files.parent(of: files.hosts)): \(error); trying again"]
         }
-        namedAddresses = store.addresses(named: situation.namesInRules, in: situation)
+        let hasOtherWatchers = situation.rules != .unmanaged && store.checkWatchers()
+        if isRead || hasOtherWatchers { listNames(situation) }
         (last, hasFailed) = (situation, !problems.isEmpty)
         problems = (problems + fileProblems + directory.problems + lineProblems).prefix(Self.maxProblems).map(\.shown)
         for problem in problems where !status.problems.contains(problem) { log.warning(problem, id: "names-skipped") }
@@ -89,7 +97,7 @@ struct NameKeeper {
         status.own = directory.listings[own]?.entries.count ?? 0
     }
 
-    private mutating func readSources(_ situation: Situation) throws(SystemFailure) {
+    private mutating func readSources() throws(SystemFailure) {
         for folder in [files.sources, files.hosts, files.lists] { try Files.makeDirectories(folder) }
         do {
             if watch == nil { watch = try FolderWatch() }
@@ -98,10 +106,14 @@ struct NameKeeper {
         } catch {
             watch = nil
         }
-        let (list, problems) = store.readSources(
-            of: situation.ownName, guests: situation.guests, in: situation.ownSubnets)
+        fileProblems = store.readSources()
+    }
+
+    private mutating func listNames(_ situation: Situation) {
+        let list = store.list(in: situation)
+        namedAddresses =
+            situation.rules == .unmanaged ? [:] : store.addresses(on: situation.ownName, in: situation.ownSubnets)
         ownList = list.encoded
-        fileProblems = problems
         lineProblems = list.problems
     }
 }

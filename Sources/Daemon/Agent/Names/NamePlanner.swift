@@ -90,13 +90,14 @@ struct NamePlanner: Sendable {
         }
         // A machine without IPv6 must not answer with addresses that its containers cannot reach.
         let pool = routing.usableIPv6Pool(gossip)
+        let named = ledger.table.policy?.containers(on: gossip.nodeID)
         return .update(
             NameKeeper.Situation(
                 ownName: ledger.own.name, ownSubnets: ledger.own.subnets(beside: ledger.heldClaim?.subnet, in: pool),
                 guests: routing.guestPlan(gossip)?.nameEntries(routing.devices) ?? [],
                 machines: Self.machines(with: gossip.documents(of: .names), ledger, pool, isLive),
                 machineNames: Self.machineNames(gossip, ledger, isLive),
-                namesInRules: ledger.table.policy?.containers(on: gossip.nodeID) ?? []))
+                rules: named.map { $0.isEmpty ? .forMachine : .forContainers } ?? .unmanaged))
     }
 
     /// A list counts only for a subnet that its author owns, and not once a later installation has the author's name.

@@ -17,9 +17,13 @@ struct NameStore {
     private var machineFiles: [String: String] = [:]
     /// What was last read from names.d, by path.
     private var sourceTexts: [String: String] = [:]
-    /// Nil until `addresses` has parsed those texts.
-    private var entriesForRules: (sources: Set<String>, entries: [NameList.Entry])?
+    /// When the watcher of each source was last seen running.
+    private var lastWatched: [String: ContinuousClock.Instant] = [:]
+    /// The sources whose watcher has ended.
+    private(set) var staleSources: Set<String> = []
 
+    /// A watcher that restarts within this time closes no container. Two checks, a second apart, exceed it.
+    private static let restartTime = Duration.milliseconds(1_500)
     private static let maxSources = 1_024
     /// Bytes of all sources together.
     private static let longestSources = 1 << 20
@@ -31,10 +35,9 @@ struct NameStore {
         Files.entries(of: files.lists).compactMap { try? SignedDocument(encoded: Files.read("\(files.lists)/\($0)")) }
     }
 
-    /// The names of this machine's containers, and why some of their files cannot be read.
-    mutating func readSources(of machine: String, guests: [NameList.Entry], in subnets: [AnyIPBlock]) -> (
-        list: NameList, problems: [String]
-    ) {
+    /// Reads names.d.
+    /// - Returns: why some of its files cannot be read.
+    mutating func readSources() -> [String] {
         let paths = Files.entries(of: files.sources).filter { !$0.hasPrefix(".") && !$0.hasSuffix("~") }.sorted()
             .map { "\(files.sources)/\($0)" }
         var (texts, problems, room) = ([String: String](), [String](), Self.longestSources)
@@ -58,29 +61,36 @@ struct NameStore {
                 }
             }
         }
-        let spelling = NameSpelling(suffix: suffix, machine: machine)
         sourceTexts = texts
-        entriesForRules = nil
-        return (NameList(sources: texts, guests: guests, in: subnets, spelling: spelling), problems)
+        return problems
     }
 
-    /// The addresses that have these names, for allow rules. Unhealthy containers count. Those of a watcher that has ended
-    /// do not, because their addresses may have passed to other containers.
-    mutating func addresses(named names: Set<String>, in situation: NameKeeper.Situation) -> [String: Set<AnyIPAddress>]
-    {
-        guard !names.isEmpty else { return [:] }
-        let current = sourceTexts.filter {
-            !files.isAbandoned(source: String($0.key.dropFirst(files.sources.count + 1)))
+    /// Looks for watchers that have ended. Their addresses may have passed to other containers.
+    /// - Returns: whether `staleSources` has changed.
+    mutating func checkWatchers() -> Bool {
+        let (now, previous) = (ContinuousClock.now, staleSources)
+        lastWatched = lastWatched.filter { now - $0.value < Self.restartTime }
+        for path in sourceTexts.keys where !files.isAbandoned(source: String(path.dropFirst(files.sources.count + 1))) {
+            lastWatched[path] = now
         }
-        if entriesForRules?.sources != Set(current.keys) {
-            let texts = current.mapValues { ("\n" + $0).replacing("\n" + NameFiles.unhealthyMark, with: "\n") }
-            let list = NameList(
-                sources: texts, guests: situation.guests.filter { $0.guest == .device }, in: situation.ownSubnets,
-                spelling: NameSpelling(suffix: suffix, machine: situation.ownName))
-            entriesForRules = (Set(current.keys), list.entries)
-        }
-        let entries = (entriesForRules?.entries ?? []).filter { names.contains($0.label.description) }
-        return Dictionary(grouping: entries, by: \.label.description).mapValues { Set($0.map(\.address)) }
+        staleSources = Set(sourceTexts.keys).subtracting(lastWatched.keys)
+        return staleSources != previous
+    }
+
+    /// The names that this machine publishes.
+    func list(in situation: NameKeeper.Situation) -> NameList {
+        NameList(
+            sources: sourceTexts, stale: situation.rules == .forContainers ? staleSources : [],
+            guests: situation.guests,
+            in: situation.ownSubnets, spelling: NameSpelling(suffix: suffix, machine: situation.ownName))
+    }
+
+    /// The containers' addresses by name, for allow rules. Unhealthy containers count, and stale sources do not.
+    func addresses(on machine: String, in subnets: [AnyIPBlock]) -> [String: Set<AnyIPAddress>] {
+        let texts = sourceTexts.filter { !staleSources.contains($0.key) }
+            .mapValues { ("\n" + $0).replacing("\n" + NameFiles.unhealthyMark, with: "\n") }
+        let list = NameList(sources: texts, in: subnets, spelling: NameSpelling(suffix: suffix, machine: machine))
+        return Dictionary(grouping: list.entries, by: \.label.description).mapValues { Set($0.map(\.address)) }
     }
 
     /// Makes the saved lists and the hosts files equal to the directory. After a failure, the next call does the rest.

@@ -47,6 +47,19 @@ final class NameWorker: Sendable {
     /// is restarted itself.
     var inheritedPort: UInt16? { isEnabled ? files.diverted?.port : nil }
 
+    /// Reads names.d on the caller's thread. The firewall's first rules need the names, or a restart would close the
+    /// containers that they open. The addresses may lie outside the subnet, which is not confirmed yet.
+    func readNamedAddresses(on machine: String) -> [String: Set<AnyIPAddress>] {
+        guard let suffix = status?.suffix else { return [:] }
+        var store = NameStore(files: files, suffix: suffix)
+        _ = store.readSources()
+        _ = store.checkWatchers()
+        let everywhere = ["0.0.0.0/0", "::/0"].compactMap { try? AnyIPBlock(parsing: $0) }
+        let addresses = store.addresses(on: machine, in: everywhere)
+        state.withLock { $0.namedAddresses = addresses }
+        return addresses
+    }
+
     /// Call this before dnsmasq starts: it never looks again for a folder that was missing, and the thread makes the
     /// folder only once the node is ready.
     func makeHostsFolder() throws(SystemFailure) { try Files.makeDirectories(files.hosts) }

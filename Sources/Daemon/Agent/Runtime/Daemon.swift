@@ -79,7 +79,7 @@ actor Daemon {
         storeKeeper = StoreKeeper(own: own, revocations: context.storedRevocations, absent: context.storedAbsences)
         routing = Routing(
             context.routingOptions, attachment: attachment,
-            inheriting: context.inheritance(over: attachment.underlay, guests: guests),
+            inheriting: context.inheritance(over: attachment.underlay, guests: guests, isManaged: gossip.isManaged),
             seed: .random(in: .min ... .max), at: clock.now)
         addresses = AddressKeeper(
             attachment, context.configuration, clusterID: context.clusterID, publicAddress: context.publicAddress,

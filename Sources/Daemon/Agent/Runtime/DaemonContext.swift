@@ -87,8 +87,8 @@ struct DaemonContext: Sendable {
         return options
     }
 
-    /// Reads the kernel's routes and neighbours.
-    func inheritance(over underlay: Underlay, guests: GuestReading) -> Routing.Inheritance {
+    /// Reads the kernel's routes and neighbours, and the names that allow rules may need.
+    func inheritance(over underlay: Underlay, guests: GuestReading, isManaged: Bool) -> Routing.Inheritance {
         var left = Routing.Inheritance()
         left.paths = storedPaths
         left.cleartextSubnets = PathEnd.cleartextSubnets()
@@ -97,6 +97,9 @@ struct DaemonContext: Sendable {
         left.routeMTUs = PathEnd.routeMTUs()
         left.plainRoutes = PathEnd.plainRoutes()
         left.namePort = names.inheritedPort
+        if configuration.hasNames {
+            left.namedAddresses = isManaged ? names.readNamedAddresses(on: firstRecord.name) : [:]
+        }
         left.guests = guests
         left.devices = DeviceTracker(memories: SeenGuestsFile(besideDatabase: storePath).read())
         // So that a restart does not close a device that has been followed.

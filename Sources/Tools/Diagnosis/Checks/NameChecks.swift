@@ -62,7 +62,8 @@ enum NameChecks {
         let watchers = facts.evidence(of: Detectors.namesWatcherDown).map { runtime in
             Finding(
                 .namesWatcherDown, subject: runtime, what: "nothing publishes the names of \(runtime)'s containers",
-                why: "New containers get no name, and stopped ones keep theirs.",
+                why:
+                    "New containers get no name, and stopped ones keep theirs. Allow rules for these names open nothing.",
                 cure: .run(
                     "systemctl enable --now \(names.instance.nameWatcherUnit(runtime))",
                     note: "without systemd: \(.leasectl) names watch \(runtime)"))

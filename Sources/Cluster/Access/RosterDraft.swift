@@ -98,13 +98,16 @@ struct RosterDraft {
             try listMember(node)
             setGroups(of: node, groups)
         case .replace(let old, let new): try replace(old, with: new)
-        case .allow(let rule): try allow(rule)
+        case .allow(let rule): try allow([rule])
         case .disallow(let rule): try disallow(rule)
         case .apply(let rules, let members):
             appliesFile = true
             for rule in roster.rules.subtracting(rules) { try disallow(rule) }
-            for rule in rules { try allow(rule) }
+            try allow(rules)
             try setMembers(members)
+            // Also if nothing else changes: the next apply is compared with what happens from now on.
+            roster.editsAtApply = roster.editCount
+            for node in roster.machines.keys { roster.machines[node]?.hasJoinedSinceApply = false }
         case .keys(let new): keys = new
         }
     }
@@ -112,7 +115,10 @@ struct RosterDraft {
     /// Applies nothing that an earlier removal has kept for an undo, because the operator may have closed it since.
     private mutating func recover(removing removed: NodeID?, _ options: RecoveryOptions) throws(AccessError) {
         (roster.version, roster.earlierRemovals) = (0, 0)
-        (roster.edits, roster.earlierEdits) = ([], 0)
+        // The next apply must still see the edits since the last one, or that some of them are lost.
+        let sinceApply = Int(roster.editCount) - Int(roster.editsAtApply ?? roster.editCount)
+        roster.earlierEdits = sinceApply > roster.edits.count ? 1 : 0
+        roster.edits = roster.edits.suffix(max(0, sinceApply))
         if roster.editsAtApply != nil { roster.editsAtApply = 0 }
         roster.dropUnknownFields()
         let admin = roster.admin
@@ -141,7 +147,9 @@ struct RosterDraft {
         // The table holds this machine's own record, even if its voucher is that of a former identity.
         let isMember = record.map { table.authority?.admits($0) != false } == true
         let id = isMember ? record?.access?.voucher?.invitation : knocked?.invitation
-        return Roster.Machine(name: name, groups: roster.invitation(id)?.groups ?? [], invitation: id)
+        var machine = Roster.Machine(name: name, groups: roster.invitation(id)?.groups ?? [], invitation: id)
+        machine.hasJoinedSinceApply = roster.editsAtApply != nil && !machine.groups.isEmpty
+        return machine
     }
 
     private mutating func list(_ node: NodeID) { roster.machines[node] = machine(node) ?? Roster.Machine(name: "") }
@@ -234,7 +242,7 @@ struct RosterDraft {
             if let other {
                 if !roster.removals[other].rules.contains(rule) { roster.removals[other].rules.append(rule) }
             } else {
-                try allow(rule)
+                try allow([rule])
             }
         }
     }
@@ -391,17 +399,18 @@ struct RosterDraft {
 
     // MARK: Rules
 
-    private mutating func allow(_ rule: AllowRule) throws(AccessError) {
-        for case .machine(let node) in rule.hosts { try listMember(node) }
-        guard rule.services.count <= AllowRule.maxServices else { throw .tooManyServices }
-        var rule = rule
-        // Each command adds its own rule, without the services that the two parties have already.
-        var known = Set(roster.rules.filter { $0.from == rule.from && $0.to == rule.to }.flatMap(\.services))
-        let isForAll = rule.services.isEmpty
-        rule.services = rule.services.filter { known.insert($0).inserted }
-        guard isForAll ? !roster.rules.contains(rule) : !rule.services.isEmpty else { return }
-        roster.rules.append(rule)
-        newEdits.append(.allow(rule))
+    /// Each command adds its own rule, without the services that the two parties have already.
+    private mutating func allow(_ rules: [AllowRule]) throws(AccessError) {
+        var known = Set(roster.rules.flatMap(\.parts))
+        for var rule in rules {
+            for case .machine(let node) in rule.hosts { try listMember(node) }
+            guard rule.services.count <= AllowRule.maxServices else { throw .tooManyServices }
+            let new = rule.parts.filter { known.insert($0).inserted }
+            guard !new.isEmpty else { continue }
+            rule.services = new.flatMap(\.services)
+            roster.rules.append(rule)
+            newEdits.append(.allow(rule))
+        }
     }
 
     private mutating func disallow(_ rule: AllowRule) throws(AccessError) {
@@ -459,7 +468,7 @@ struct RosterDraft {
     /// A change that no longer applies is left out.
     private mutating func repeatRules(_ change: RosterEdit.Change) {
         switch change {
-        case .allow(let rule): try? allow(rule)
+        case .allow(let rule): try? allow([rule])
         case .disallow(let rule) where rule.services.isEmpty: try? disallow(rule)
         case .disallow(let rule):
             for service in rule.services { try? disallow(AllowRule(from: rule.from, to: rule.to, services: [service])) }
@@ -509,7 +518,7 @@ struct RosterDraft {
             }
             roster.edits.append(RosterEdit(id: crypto.shortDigest(unique), change: change))
         }
-        if appliesFile { roster.editsAtApply = roster.earlierEdits + UInt32(roster.edits.count) }
+        if appliesFile { roster.editsAtApply = roster.editCount }
         prune()
         // The last 4 KiB are kept for changes that shut a machine out.
         let room = Roster.longest - (keys == nil ? 0 : 4 << 10)
@@ -566,6 +575,11 @@ struct RosterDraft {
 }
 
 extension AllowRule {
+    /// A rule for each of its services.
+    fileprivate var parts: [AllowRule] {
+        services.isEmpty ? [self] : services.map { AllowRule(from: from, to: to, services: [$0]) }
+    }
+
     fileprivate func moved(from old: NodeID, to new: NodeID) -> AllowRule {
         AllowRule(from: from.moved(from: old, to: new), to: to.moved(from: old, to: new), services: services)
     }

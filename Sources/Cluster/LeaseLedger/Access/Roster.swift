@@ -41,6 +41,9 @@ package struct Roster: Hashable, Sendable {
         /// Where it was at some version. They count once its record is gone.
         package var endpoints: [Endpoint] = []
         package var invitation: Invitation.ID?
+        /// Whether an invitation has given it groups since a file was last applied. That is no edit: a restored admin
+        /// would repeat it, and so undo a later change of the groups.
+        package var hasJoinedSinceApply = false
 
         package init(name: String, groups: [String] = [], invitation: Invitation.ID? = nil) {
             (self.name, self.groups, self.invitation) = (name, groups, invitation)

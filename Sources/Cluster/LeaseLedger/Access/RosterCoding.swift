@@ -5,7 +5,7 @@ internal import Addressing
 ///     format 1 · recovery key 32 · generation 4 · admin 16 · admin's key 32 · recovery key's signature 64 ·
 ///     version 8 · earlier removals 4
 ///     1 hash of a cluster key 32 · 2 machine: nodeID 16, name, groups, subnet? 5, invitation? 4,
-///     [former names, is moving 1, count 1, endpoints] ·
+///     [former names, is moving 1, count 1, endpoints, [has joined since the last apply 1]] ·
 ///     3 invitation: key 32, groups, uses 2, expiry? 4, state 1 ·
 ///     4 rule: two parties (kind 1, name or nodeID), services (count 1, each as text); a receiver of kind 3 is a
 ///     container's name and another party ·
@@ -46,10 +46,12 @@ extension Roster {
                 $0.words(machine.groups)
                 $0.optional(machine.subnet) { $0.block($1) }
                 $0.optional(machine.invitation) { $0.integer($1) }
-                guard !machine.formerNames.isEmpty || machine.isMoving || !machine.endpoints.isEmpty else { return }
+                let hasFlags = machine.isMoving || machine.hasJoinedSinceApply
+                guard !machine.formerNames.isEmpty || hasFlags || !machine.endpoints.isEmpty else { return }
                 $0.words(machine.formerNames)
                 $0.integer(UInt8(machine.isMoving ? 1 : 0))
                 $0.endpoints(machine.endpoints)
+                if machine.hasJoinedSinceApply { $0.integer(UInt8(1)) }
             }
         }
         for invitation in invitations {
@@ -114,6 +116,7 @@ extension Roster {
                 machine.isMoving = try value.isPresent()
                 machine.endpoints = try value.endpoints()
             }
+            if value.remaining > 0 { machine.hasJoinedSinceApply = try value.integer(UInt8.self) == 1 }
             machines[node] = machine
         case .invitation:
             var invitation = Invitation(

@@ -27,6 +27,9 @@ package struct RosterEdit: Hashable, Sendable {
 }
 
 extension Roster {
+    /// How many edits there have been in this generation.
+    package var editCount: UInt32 { earlierEdits + UInt32(edits.count) }
+
     /// The edits of another roster that this one knows nothing of, the oldest first.
     package func missingEdits(of other: Roster) -> [RosterEdit] {
         let known = Set(edits)
@@ -37,7 +40,7 @@ extension Roster {
     /// - Returns: nil if the roster no longer has them all.
     package func editsUndone(by next: Roster) -> [RosterEdit.Change]? {
         guard let editsAtApply else { return [] }
-        guard editsAtApply >= earlierEdits else { return nil }
+        guard (earlierEdits...editCount).contains(editsAtApply) else { return nil }
         let (removed, added) = (rules.subtracting(next.rules), next.rules.subtracting(rules))
         return edits.indices.dropFirst(Int(editsAtApply - earlierEdits)).filter { place in
             switch edits[place].change {

@@ -28,13 +28,16 @@ struct AccessFileOperations: Sendable {
         let new = proposal.roster ?? old
         // The next run reads the file against the new roster. A word that is in doubt there is refused now.
         _ = try resolve(file, in: new)
-        let risks = proposal.result.changed ? risks(from: old, to: new) : []
+        let policy = view.policy(of: new)
+        // A version may only note that a file was applied.
+        proposal.result.changed = policy != view.policy(of: old)
+        let risks = proposal.result.changed ? risks(from: old, to: new, wanted) : []
         let refusals = request.force == true ? [] : risks.map { "\($0); to go on, add --force" }
         var faults = failedExpectations(of: wanted, in: new) + refusals.map { (0, ControlError(.conflict, $0)) }
+        let added = Set(wanted.rules.map(\.rule).subtracting(old.rules).map { [$0.from, $0.to] })
         for (line, rule) in wanted.rules where rule.to.container != nil {
             let lack = view.lackOfSupport(of: rule, in: new)
-            let isNew = ![rule].subtracting(old.rules).isEmpty
-            if let lack, isNew { faults.append((line, ControlError(.conflict, lack))) }
+            if let lack, added.contains([rule.from, rule.to]) { faults.append((line, ControlError(.conflict, lack))) }
             let notes = [lack].compactMap(\.self) + view.notes(onContainerIn: rule, in: new)
             proposal.result.notes += notes.map { "line \(line): \($0)" }
         }
@@ -115,21 +118,25 @@ struct AccessFileOperations: Sendable {
     }
 
     /// What only --force permits.
-    private func risks(from old: Roster, to new: Roster) -> [String] {
+    private func risks(from old: Roster, to new: Roster, _ wanted: Wanted) -> [String] {
         let difference = RosterDifference(from: old, to: new, table: view.gossip.ledger?.table ?? RecordTable())
-        let (before, after) = (view.policy(of: old), view.policy(of: new))
+        let before = view.policy(of: old)
         let undone = old.editsUndone(by: new).map { Set($0.compactMap { command(of: $0, before) }).sorted() }
-        let since = "given since a file last changed the rules"
+        let since = "given since a file was last applied"
         let undoing =
             undone?.map { "it undoes `\($0)`, which was \(since)" }
             ?? ["so many commands were \(since) that it may undo some; compare it with `access export`"]
-        let expelling = old.invitedGroups.sorted().compactMap { group -> String? in
-            let expelled = view.memberIDs.filter {
-                before.includes(.group(group), $0) && !after.includes(.group(group), $0)
+        let expelling = wanted.members.sorted { $0.key < $1.key }.compactMap { group, members -> String? in
+            let expelled = view.memberIDs.filter { before.includes(.group(group), $0) && !members.contains($0) }
+            func expels(_ nodes: Set<NodeID>) -> String {
+                "it expels \(nodes.map(view.name).sorted().listed(8)) from \(group)"
             }
             guard !expelled.isEmpty else { return nil }
-            return
-                "it expels \(expelled.map(view.name).sorted().listed(8)) from \(group), which an open invitation fills"
+            if old.invitedGroups.contains(group) { return "\(expels(expelled)), which an open invitation fills" }
+            if members.isEmpty { return "\(expels(expelled)), because `group \(group) =` names no machine" }
+            // The admin lists a newcomer a moment after it has joined.
+            let newcomers = expelled.filter { old.machines[$0]?.hasJoinedSinceApply ?? true }
+            return newcomers.isEmpty ? nil : "\(expels(newcomers)), and so undoes a join since a file was last applied"
         }
         return difference.isolation + undoing + expelling
     }

@@ -266,10 +266,15 @@ package struct AccessVerdict: Codable, Hashable, Sendable {
     package var rules: [String]
     /// Whether one of them allows all traffic.
     package var unlimited: Bool
+    /// True if rules name the container, but open nothing because the watcher of its name has ended.
+    package var isWatcherDown: Bool?
 
     package init(rules: [String], unlimited: Bool) { (self.rules, self.unlimited) = (rules, unlimited) }
 
     package var words: String {
+        if rules.isEmpty, isWatcherDown == true {
+            return "denied: rules for this container open nothing, because felt-names does not run on its machine"
+        }
         guard !rules.isEmpty else { return "denied: no rule allows connections from this machine to that one" }
         return (unlimited ? "allowed by " : "only as allowed by ") + rules.map { "`\($0)`" }.joined(separator: ", ")
     }

@@ -44,24 +44,27 @@ package struct AccessPolicy: Hashable, Sendable {
     }
 
     /// Checks what an operator expects of some traffic, for each pair of the machines that its two parties include.
+    /// - Parameter aliases: all names of each address that has the receiving container's name, by machine. A rule for
+    ///   any of them opens the address.
     /// - Returns: the first pair for which it does not hold, with the rule that allows the traffic if it must be denied.
-    package func violation(of traffic: AllowRule, isAllowed: Bool, among nodes: [NodeID])
-        -> (sender: NodeID, receiver: NodeID, rule: AllowRule?)?
-    {
+    package func violation(
+        of traffic: AllowRule, isAllowed: Bool, among nodes: [NodeID], aliases: [NodeID: [Set<String>]] = [:]
+    ) -> (sender: NodeID, receiver: NodeID, rule: AllowRule?)? {
         let wanted = Grant([traffic])
         let receivers = nodes.filter { includes(traffic.to.host, $0) }
         // Traffic to a machine is allowed only if it reaches all of it, and denied only if it reaches no part.
-        let meant = traffic.to.container.map { [$0] } ?? (isAllowed ? [] : rules.compactMap(\.to.container))
-        let names = Set(meant)
+        let meant = Set(traffic.to.container.map { [$0] } ?? (isAllowed ? [] : rules.compactMap(\.to.container)))
         for sender in nodes where includes(traffic.from, sender) {
             var own = self
             own.rules = rules.filter { includes($0.from, sender) }
             for receiver in receivers where receiver != sender {
-                let found = own.rules(from: sender, to: receiver, container: names)
-                if isAllowed {
-                    if Grant(found).intersection(wanted) != wanted { return (sender, receiver, nil) }
-                } else if let rule = found.first(where: { $0.sharesService(with: traffic) }) {
-                    return (sender, receiver, rule)
+                for names in aliases[receiver] ?? [meant] {
+                    let found = own.rules(from: sender, to: receiver, container: names)
+                    if isAllowed {
+                        if Grant(found).intersection(wanted) != wanted { return (sender, receiver, nil) }
+                    } else if let rule = found.first(where: { $0.sharesService(with: traffic) }) {
+                        return (sender, receiver, rule)
+                    }
                 }
             }
         }
@@ -70,8 +73,8 @@ package struct AccessPolicy: Hashable, Sendable {
 
     /// Whether both rules allow some of the same traffic between these machines.
     package func overlap(_ one: AllowRule, _ other: AllowRule, among nodes: Set<NodeID>) -> Bool {
-        let containers = Set([one.to.container, other.to.container].compactMap(\.self))
-        return containers.count <= 1 && one.sharesService(with: other)
+        if let first = one.to.container, let second = other.to.container, first != second { return false }
+        return one.sharesService(with: other)
             && [(one.from, other.from), (one.to.host, other.to.host)].allSatisfy { first, second in
                 nodes.contains { includes(first, $0) && includes(second, $0) }
             }

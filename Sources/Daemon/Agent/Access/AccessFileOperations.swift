@@ -42,6 +42,10 @@ struct AccessFileOperations: Sendable {
             proposal.result.notes += notes.map { "line \(line): \($0)" }
         }
         try refuse(faults)
+        for (line, traffic, isAllowed) in wanted.expectations {
+            let notes = view.notes(onExpectation: traffic, isAllowed: isAllowed, policy)
+            proposal.result.notes += notes.map { "line \(line): \($0)" }
+        }
 
         proposal.result.message =
             proposal.result.changed
@@ -106,7 +110,10 @@ struct AccessFileOperations: Sendable {
                 newcomers[node] = "a newcomer in \(policy.groups[node]?.first ?? "no group")"
             }
             let nodes = members + newcomers.keys.sorted()
-            guard let found = policy.violation(of: traffic, isAllowed: isAllowed, among: nodes) else { return nil }
+            let aliases = view.aliases(of: traffic.to, present)
+            guard let found = policy.violation(of: traffic, isAllowed: isAllowed, among: nodes, aliases: aliases) else {
+                return nil
+            }
             let (sender, receiver) = (
                 newcomers[found.sender] ?? view.name(of: found.sender),
                 newcomers[found.receiver] ?? view.name(of: found.receiver)

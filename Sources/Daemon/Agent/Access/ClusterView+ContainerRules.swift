@@ -15,7 +15,15 @@ extension ClusterView {
     ///   - isStrict: refuses each word that could mean both. Otherwise machines win, unless a rule has the container.
     ///   - machines: finds a machine or a group.
     func party(_ text: String, isReceiver: Bool, isStrict: Bool, machines: Resolver) throws -> AllowRule.Party {
-        guard let (container, isExact) = container(text, machines: machines) else { return try machines(text) }
+        let found: (party: AllowRule.Party, isExact: Bool)?
+        do {
+            found = try container(text, machines: machines)
+        } catch {
+            // The part behind the dot is in doubt, which does not matter if the whole word names a machine.
+            guard let plain = try meaning(of: text, machines) else { throw error }
+            return plain
+        }
+        guard let (container, isExact) = found else { return try machines(text) }
         let plain: AllowRule.Party?
         do {
             plain = isExact ? nil : try meaning(of: text, machines)
@@ -45,7 +53,7 @@ extension ClusterView {
     }
 
     /// - Returns: `isExact` if the word has a whole ID or `group:`. No machine takes such a word by calling itself so.
-    func container(_ text: String, machines: Resolver) -> (party: AllowRule.Party, isExact: Bool)? {
+    func container(_ text: String, machines: Resolver) throws -> (party: AllowRule.Party, isExact: Bool)? {
         var word = text.trimmed.lowercased()
         for ending in [".", "." + setup.configuration.instance.nameSuffix] where word.hasSuffix(ending) {
             word.removeLast(ending.count)
@@ -57,7 +65,7 @@ extension ClusterView {
         let labelled = memberIDs.map(name).filter { NameLabel(machine: $0)?.description == place }
         let spellings = [place == Self.groupPrefix + "all" ? "all" : place] + (labelled.count == 1 ? labelled : [])
         for spelling in spellings {
-            guard let host = try? machines(spelling) else { continue }
+            guard let host = try meaning(of: spelling, machines) else { continue }
             return (
                 .container(parts[0], on: host), place.hasPrefix(Self.groupPrefix) || NodeID(hexadecimal: place) != nil
             )
@@ -128,6 +136,48 @@ extension ClusterView {
         return notes
     }
 
+    /// What an expectation about a container cannot show.
+    func notes(onExpectation traffic: AllowRule, isAllowed: Bool, _ policy: AccessPolicy) -> [String] {
+        guard traffic.to.container != nil else { return [] }
+        let word = policy.name(of: traffic.to)
+        var notes: [String] = []
+        if readings.directory == nil {
+            notes.append("this machine knows no containers' names, so rules for other names of \(word) are not checked")
+        } else if aliases(of: traffic.to, policy).isEmpty {
+            notes.append("no container or device is called \(word) now, so rules for its other names are not checked")
+        }
+        guard !isAllowed else { return notes }
+        // The kernel judges the packet before the runtime forwards a published port.
+        let parties = AllowRule(from: traffic.from, to: traffic.to.host)
+        let wider = policy.rules.filter { rule in
+            rule.to.container == nil && rule.services.contains { $0 != .icmp }
+                && policy.overlap(rule, parties, among: memberIDs)
+        }
+        if !wider.isEmpty {
+            let rules = wider.map { "`\(policy.words(of: $0))`" }.listed(4)
+            notes.append("\(rules) opens the machine's own address, where a published port may lead to \(word)")
+        }
+        return notes
+    }
+
+    /// All names of each address that has the container's name, by machine.
+    func aliases(of party: AllowRule.Party, _ policy: AccessPolicy) -> [NodeID: [Set<String>]] {
+        guard let container = party.container else { return [:] }
+        var aliases: [NodeID: [Set<String>]] = [:]
+        for (node, listing) in readings.directory?.listings ?? [:] where policy.includes(party.host, node) {
+            for names in Self.names(among: listing.entries).values where names.contains(container) {
+                aliases[node, default: []].append(names)
+            }
+        }
+        return aliases
+    }
+
+    /// The names by which rules can open each address.
+    private static func names(among entries: [NameList.Entry]) -> [AnyIPAddress: Set<String>] {
+        Dictionary(grouping: entries.filter { $0.guest != .client }, by: \.address)
+            .mapValues { Set($0.map(\.label.description)) }
+    }
+
     /// The word for a container that has the text's first label as its name.
     func container(resembling text: String) -> String? {
         let label = String(text.lowercased().prefix { $0 != "." })
@@ -147,10 +197,14 @@ extension ClusterView {
             guard subnet.map(listing.machine.subnets.contains) ?? true else { continue }
             guard table[node]?.record.access?.knowsContainerRules == true else { continue }
             let opened = policy.containers(on: node)
-            let entries = listing.entries.filter { opened.contains($0.label.description) && $0.guest != .client }
-            for (address, entries) in Dictionary(grouping: entries, by: \.address) {
-                let rules = policy.rules(from: nodeID, to: node, container: Set(entries.map(\.label.description)))
+            for (address, names) in Self.names(among: listing.entries.filter { !$0.isStale })
+            where !names.isDisjoint(with: opened) {
+                let rules = policy.rules(from: nodeID, to: node, container: names)
                 verdicts["\(address)"] = AccessVerdict(rules, in: policy)
+            }
+            for entry in listing.entries where entry.isStale && opened.contains(entry.label.description) {
+                let whole = AccessVerdict(policy.rules(from: nodeID, to: node), in: policy)
+                verdicts["\(entry.address)", default: whole].isWatcherDown = true
             }
         }
         return verdicts

@@ -164,7 +164,7 @@ extension ClusterView {
     /// All that a word may mean in a rule that stands, the containers last. Never empty.
     private func receivers(meantBy text: String) throws -> [AllowRule.Party] {
         let ends: [Resolver] = [{ try meanings(of: $0)[0] }, { try meanings(of: $0).reversed()[0] }]
-        let found = ends.compactMap { container(text, machines: $0) }
+        let found = ends.compactMap { try? container(text, machines: $0) }
         let containers = found.first?.party == found.last?.party ? found.prefix(1).map(\.party) : found.map(\.party)
         guard !containers.isEmpty else { return try meanings(of: text) }
         return (found[0].isExact ? [] : (try? meanings(of: text)) ?? []) + containers

@@ -44,7 +44,7 @@ package struct AccessFile: Sendable {
             return
         }
         for (line, text) in zip(1..., lines) {
-            let words = text.withoutComment.split { $0.isWhitespace || $0 == "\u{FEFF}" }.map(String.init)
+            let words = text.prefix { $0 != "#" }.split { $0.isWhitespace || $0 == "\u{FEFF}" }.map(String.init)
             do { try read(words, line) } catch { faults.append((line, error)) }
         }
         if faults.isEmpty, !traffic.contains(where: { $0.kind == .rule }) {

@@ -13,6 +13,9 @@ struct AccessFileWords {
     private let names: RosterNames
 
     init(_ view: ClusterView, _ roster: Roster, declared: Set<String>) {
+        // Words depend only on the parties that rules name. Each look-up reads the rules, so one is kept for each party.
+        var roster = roster
+        roster.rules = Set(roster.rules.flatMap(\.hosts)).map { AllowRule(from: $0, to: $0) }
         (self.view, self.roster, self.declared) = (view, roster, declared)
         names = RosterNames(roster)
     }
@@ -21,7 +24,7 @@ struct AccessFileWords {
         do {
             return try view.party(text, isReceiver: isReceiver, isStrict: true) { try machines($0) }
         } catch let error as ControlError where error.code == .notFound {
-            if isReceiver, let guess = view.container(resembling: text) {
+            if isReceiver, let guess = view.container(resembling: text), guess.lowercased() != text.lowercased() {
                 throw ControlError(
                     .notFound, "there is no machine or group \(quoted(text)); did you mean \(quoted(guess))?")
             }
@@ -64,8 +67,9 @@ struct AccessFileWords {
         if groups.contains(word) { return ControlError(.notFound, "\(quoted(text)) is a group; name its machines") }
         let known = groups.union(view.memberIDs.map(view.name)).sorted()
         let nearest = known.map { (name: $0, edits: $0.lowercased().difference(from: word).count) }
-            .min { $0.edits < $1.edits }
-        let guess = nearest.map { "did you mean \(quoted($0.name))? Otherwise " } ?? ""
+            .filter { $0.edits <= min(2, word.count - 1) }.min { $0.edits < $1.edits }
+        let meant = ["*", "any"].contains(word) ? "all" : nearest?.name
+        let guess = meant.map { "did you mean \(quoted($0))? Otherwise " } ?? ""
         return ControlError(
             .notFound, "there is no machine or group \(quoted(text)); \(guess)declare the group with `group NAME`")
     }

@@ -84,5 +84,45 @@ extension Integration {
             try hq.namespace.run("touch", "\(hq.runFolder)/names.d/.test.lock")
             try await company.awaitOpen([], of: all)
         }
+
+        @Test func `expect, trace and packets agree on each name of a container, and on an ended watcher`() async throws
+        {
+            let company = try await Company()
+            let (shop, blog, web) = (
+                company.pods[0].address, try company.hq.addPod().address, try company.hq.addPod().address
+            )
+            try company.name("\(shop) shop-pg pg", "\(blog) blog-pg pg", "\(web) web")
+            try await company.lab.enableRoster()
+            let file = "group shops = n2 n3\nallow shops pg.n1 icmp\n"
+            #expect(try company.apply(file).succeeded)
+            try await company.awaitOpen([shop, blog], of: [shop, blog, web])
+            for (name, isOpen) in [("shop-pg", true), ("blog-pg", true), ("web", false)] {
+                #expect(try company.apply(file + "expect allow shops \(name).n1 icmp\n").succeeded == isOpen)
+                #expect(try company.apply(file + "expect deny shops \(name).n1 any\n").succeeded == !isOpen)
+                #expect(try company.shop.leasectl.must("trace", "\(name).n1").output.contains("denied") == !isOpen)
+            }
+
+            try company.hq.namespace.run("touch", "\(company.hq.runFolder)/names.d/.test.lock")
+            try await company.awaitOpen([], of: [shop, blog])
+            try await waitUntil("trace names the watcher") {
+                let output = try company.shop.leasectl.must("trace", "blog-pg.n1").output
+                return output.contains("felt-names does not run") ? nil : output
+            }
+        }
+
+        @Test func `neither a narrower rule nor a restart interrupts what stays allowed`() async throws {
+            let company = try await Company()
+            let (db, web) = (company.pods[0], try company.hq.addPod())
+            try company.name("\(db.address) db", "\(web.address) web")
+            try await company.lab.enableRoster()
+            #expect(try company.apply("group shops = n2 n3\nallow shops n1 icmp\n").succeeded)
+            let stream = try company.lab.stream(from: company.pods[1], to: db, interval: "0.005")
+            try await stream.flow()
+            #expect(try company.apply("group shops = n2 n3\nallow shops db.n1 icmp\n").succeeded)
+            try await company.awaitOpen([db.address], of: [db.address, web.address])
+            try await company.hq.restart()
+            try await company.awaitOpen([db.address], of: [db.address, web.address])
+            try await stream.finishWithoutLoss()
+        }
     }
 }

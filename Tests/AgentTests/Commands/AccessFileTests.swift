@@ -1,4 +1,5 @@
 import ControlAPI
+import Glibc
 import LeaseLedger
 import Simulation
 import Testing
@@ -126,6 +127,81 @@ extension OperatedCluster {
         #expect(refusal.lines.joined().contains("`allow shop1 mon tcp/22`"))
         #expect(try cluster.apply(file, force: true).changed)
         #expect(try cluster.apply(file.replacing("5432", with: "5433")).changed)
+    }
+
+    @Test func `an apply that changes nothing still protects the commands after it`() throws {
+        try cluster.allow("shops hq tcp/22")
+        let export = try cluster.export()
+        #expect(try !cluster.apply(export).changed)
+        let version = try cluster.roster().version
+        #expect(try cluster.apply(export).version == version)
+        try cluster.allow("shops hq tcp/22", remove: true)
+        #expect(try cluster.refusal(ofFile: export).lines.joined().contains("`allow shops hq tcp/22 --remove`"))
+    }
+
+    @Test func `a recovery does not hide the commands since the last apply`() throws {
+        try cluster.apply(file)
+        try cluster.allow("shops hq tcp/5432", remove: true)
+        try cluster.recover(on: 0)
+        cluster.wait()
+        #expect(try cluster.refusal(ofFile: file).lines.joined().contains("`allow shops hq tcp/5432 --remove`"))
+    }
+
+    @Test func `a file undoes a join by invitation only with force`() throws {
+        let file = file + "allow all hq icmp\n"
+        try cluster.apply(file)
+        try cluster.join("laptop", with: cluster.invite(InvitationRequest(groups: ["ops"])))
+        #expect(try cluster.refusal(ofFile: file).lines.joined().contains("expels laptop from ops"))
+        // A file that has named the machine may drop it again.
+        #expect(try !cluster.apply(file.replacing("hq mon", with: "hq mon laptop")).changed)
+        #expect(try cluster.apply(file).changed)
+    }
+
+    @Test func `a group is emptied only with force`() throws {
+        let file = file + "allow all hq icmp\n"
+        try cluster.apply(file)
+        let emptying = file.replacing("= hq mon", with: "=")
+        #expect(try cluster.refusal(ofFile: emptying).lines.joined().contains("`group ops =` names no machine"))
+        #expect(try cluster.apply(emptying, force: true).changed)
+        #expect(try !cluster.apply(emptying).changed)
+    }
+
+    @Test func `a stored rule with a whole protocol beside a port shows it, and its export applies`() throws {
+        #expect(try cluster.refusal(ofFile: "allow shops hq tcp,udp/53").code == .badRequest)
+        let result = try cluster.allow("shops hq tcp udp/53")
+        #expect(result.message == "`allow shops hq tcp/1-65535,udp/53` is added")
+        #expect(result.notes.contains("it opens every TCP port"))
+        #expect(try !cluster.apply(cluster.export()).changed)
+    }
+
+    @Test func `a comment needs no blank before it`() throws {
+        try cluster.apply(file)
+        #expect(try !cluster.apply(file.replacing("tcp/5432", with: "tcp/5432#db")).changed)
+    }
+
+    @Test(arguments: [("*", "all"), ("mom", "mon"), ("x", nil), ("warehouse", nil)] as [(String, String?)])
+    func `only a near name is offered`(word: String, meant: String?) throws {
+        let message = try cluster.refusal(ofFile: "allow \(word) hq any").lines.joined()
+        #expect(message.contains("did you mean") == (meant != nil))
+        if let meant { #expect(message.contains("did you mean \"\(meant)\"")) }
+    }
+
+    @Test func `five times the rules take about five times as long`() throws {
+        func cost(_ count: Int) throws -> Int {
+            let text = (1...count).map { "allow shops \($0 % 2 == 0 ? "hq" : "mon") tcp/\(2 * $0)\n" }.joined()
+            let operations = AccessFileOperations(view: try cluster.view())
+            func nanoseconds() -> Int {
+                var time = timespec()
+                clock_gettime(CLOCK_THREAD_CPUTIME_ID, &time)
+                return time.tv_sec * 1_000_000_000 + time.tv_nsec
+            }
+            let start = nanoseconds()
+            _ = try operations.apply(AccessFileRequest(text: text, force: true))
+            return nanoseconds() - start
+        }
+        let (few, many) = (try cost(200), try cost(1_000))
+        print("200 rules: \(few / 1_000_000) ms, 1,000 rules: \(many / 1_000_000) ms")
+        #expect(many < 10 * few)
     }
 
     @Test func `a file isolates or expels a machine only with force`() throws {

@@ -1,8 +1,11 @@
 import Access
+import Addressing
 import ControlAPI
 import Gossip
 import LeaseLedger
+import Names
 import Simulation
+import TestSeed
 import Testing
 
 @testable import Agent
@@ -30,6 +33,121 @@ import Testing
         #expect(try Roster(encoded: roster.encoded[...]) == roster)
         #expect(
             try cluster.allow("shops db.hq tcp/5432", remove: true).traffic == ["shop1, shop2 lose tcp/5432 to db.hq"])
+    }
+
+    /// Gives a machine a container for each line of names.
+    /// - Returns: their addresses.
+    @discardableResult private func publish(_ lines: [String], on index: Int = 0, isStale: Bool = false) throws
+        -> [String]
+    {
+        let subnet = try #require(cluster.subnet(index))
+        let addresses = lines.indices.map { "\("\(subnet.base)".dropLast())\($0 + 2)" }
+        let text = zip(addresses, lines).map { "\($0) \($1)\n" }.joined()
+        let names = NameList(sources: ["docker": text], stale: isStale ? ["docker"] : [], in: [AnyIPBlock(subnet)])
+        let list = SignedDocument(
+            DocumentID(.names, author: cluster.id(index)), generation: 1, counter: 1, body: names.encoded,
+            sign: { _ in [] })
+        var directory = NameDirectory(own: cluster.id(0))
+        _ = directory.update([
+            cluster.id(index): .init(list: list, name: "any", subnets: [AnyIPBlock(subnet)], isLive: true)
+        ])
+        cluster.readings.directory = directory
+        return addresses
+    }
+
+    @Test func `an expectation and trace agree for containers with several names`() throws {
+        var random = SplitMix64(seed: testSeed)
+        let labels = ["pg", "blog-pg", "shop-pg", "web"]
+        for _ in 0..<12 {
+            let containers = (0..<3).map { _ in labels.shuffled(using: &random).prefix(2) }
+            let addresses = try publish(containers.map { $0.joined(separator: " ") })
+            let opened = labels.shuffled(using: &random).prefix(Int.random(in: 1...2, using: &random))
+            let file = opened.map { "allow shops \($0).hq tcp/5432\n" }.joined()
+            try cluster.apply(file)
+            cluster.wait()
+            let traced = try cluster.view(1).containerVerdicts(in: nil)
+            for label in Set(containers.joined()) {
+                let open = zip(addresses, containers).filter { $1.contains(label) }.map { traced[$0.0] != nil }
+                func holds(_ word: String) -> Bool {
+                    (try? cluster.apply(file + "expect \(word) shops \(label).hq tcp/5432")) != nil
+                }
+                #expect(holds("allow") == !open.contains(false), "\(label) in \(containers), \(opened)")
+                #expect(holds("deny") == !open.contains(true), "\(label) in \(containers), \(opened)")
+            }
+        }
+    }
+
+    @Test func `an expectation says what it cannot show`() throws {
+        func notes(_ lines: String) throws -> String { try cluster.apply(lines).notes.joined() }
+        let file = "allow shops hq tcp/8080\nexpect deny shops db.hq tcp/5432\n"
+        #expect(try notes(file).contains("this machine knows no containers' names"))
+        try publish(["db"])
+        #expect(try notes(file).contains("line 2: `allow shops hq tcp/8080` opens the machine's own address"))
+        #expect(try notes(file.replacing("db.", with: "bd.")).contains("no container or device is called bd.hq"))
+        #expect(try notes(file.replacing("tcp/8080", with: "icmp")) == "")
+    }
+
+    @Test func `trace denies a container whose watcher has ended, and says why`() throws {
+        try cluster.allow("shops db.hq tcp/5432")
+        cluster.wait()
+        let address = try publish(["db"], isStale: true)[0]
+        let verdict = try #require(try cluster.view(1).containerVerdicts(in: nil)[address])
+        #expect(verdict.rules == [])
+        #expect(verdict.words.contains("felt-names does not run"))
+    }
+
+    @Test func `a container on a reinstalled machine is refused with the reason`() throws {
+        try cluster.remove("shop2")
+        let newcomer = try cluster.join("shop2", with: cluster.invite())
+        try publish(["cache"], on: newcomer)
+        let refusal = try cluster.refusal(ofFile: "allow hq cache.shop2 any")
+        #expect(refusal.code == .conflict)
+        #expect(refusal.lines.joined().contains("a removed machine was called \"shop2\""))
+    }
+
+    /// Publishes the admin's next version as 0.3 writes it: without the edits that name containers.
+    private func signAsEarlierRelease(_ change: (inout Roster) -> Void) throws {
+        var roster = try cluster.roster()
+        roster.version += 1
+        roster.edits.removeAll { edit in
+            switch edit.change {
+            case .allow(let rule), .disallow(let rule): rule.to.container != nil
+            default: false
+            }
+        }
+        change(&roster)
+        let admin = cluster.simulation.nodes[0]
+        let signed = SignedRoster(roster, ModelCryptography(admin.identity), sign: admin.identity.sign)
+        let edition = Edition(signed, keys: try #require(admin.gossip?.access?.keys))
+        cluster.simulation.give(.access(.propose(edition)), to: 0)
+        cluster.wait(15)
+    }
+
+    @Test func `members follow an admin that has gone back to 0.3`() throws {
+        try cluster.allow("shops db.hq tcp/5432")
+        try cluster.allow("shops web.hq tcp/80")
+        try cluster.allow("shops web.hq tcp/80", remove: true)
+        cluster.wait()
+        try signAsEarlierRelease { $0.machines[cluster.id(2)]?.groups = [] }
+        #expect(try cluster.roster(1) == cluster.roster())
+        #expect(try cluster.view(1).accessStatus?.refusedVersion == nil)
+    }
+
+    @Test func `a member refuses a version that reopens a container, and says so until the admin has caught up`() throws
+    {
+        try cluster.allow("shops db.hq tcp/5432")
+        let open = try cluster.roster().rules
+        try cluster.allow("shops db.hq tcp/5432", remove: true)
+        cluster.wait()
+        try signAsEarlierRelease { $0.rules = open }
+        #expect(try cluster.roster(1).rules != open)
+        #expect(try cluster.view(1).accessStatus?.refusedVersion == cluster.roster().version)
+        cluster.simulation.stop(0)
+        cluster.start(0)
+        cluster.wait(30)
+        #expect(try cluster.roster().rules != open)
+        #expect(try cluster.roster(1) == cluster.roster())
+        #expect(try cluster.view(1).accessStatus?.refusedVersion == nil)
     }
 
     @Test func `a container cannot be the sender`() throws {

@@ -22,6 +22,8 @@ final class OperatedCluster {
     var guests = Guests()
     /// The guests' addresses that containers have.
     var takenAddresses: Set<IPv4Address> = []
+    /// What all machines have read from their workers.
+    var readings = ClusterView.Readings()
     /// Those of the last command.
     private(set) var effects: [CommandEffect] = []
 
@@ -73,7 +75,7 @@ final class OperatedCluster {
         return ClusterView(
             setup: setup, gossip: gossip, keyKeeper: KeyKeeper(file: keyRing, randomSeed: 1),
             storeKeeper: StoreKeeper(own: OwnState(nodeID: id(index))), routing: routing,
-            readings: ClusterView.Readings(), now: simulation.now)
+            readings: readings, now: simulation.now)
     }
 
     // MARK: What happens to machines

@@ -34,10 +34,12 @@ private enum Guest {
         "$@" --iface eth0 --subnet 10.244.1.0/24 --state-dir $folder/state --run-dir $folder/run \\
             --subnet-file $folder/subnet.env >&2 & feltd=$!
         trap "kill $lan $pod $feltd" EXIT
-        for try in $(seq 200); do nft list tables | grep -q names && break; sleep 0.2; done
+        for try in $(seq 200); do nft list tables | grep -q felt && break; sleep 0.2; done
         nsenter -n -t $lan ping -c 1 -W 1 10.244.1.2 >/dev/null || echo closed after
         for try in $(seq 25); do $leasectl status >/dev/null 2>&1 && echo healthy && break; sleep 0.2; done
         $leasectl status 2>&1 || true
+        # dnsmasq cannot change its user here, but the queries are redirected first.
+        timeout 10 $leasectl names serve >&2 || true
         nft list ruleset
         """
 

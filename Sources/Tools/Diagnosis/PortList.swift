@@ -17,26 +17,26 @@ struct PortList {
     ///   - trace: of calls to the listeners, to the port of the test packets, and to the same ports of a peer.
     ///   - drops: all rules that drop the test packets.
     init?(_ listeners: [Listener], trace: [TracedPacket], in subnet: IPv4Block, drops: [FirewallDrop]) {
-        func services(_ packets: [TracedPacket]) -> Set<String> {
-            Set(packets.map { "\($0.transport.rawValue)/\($0.destinationPort)" })
+        let ended = trace.filter { $0.droppingChain?.hasPrefix(FirewallTrace.tableName) == true }
+        func passing(isIncoming: Bool) -> Set<String> {
+            let packets = ended.filter { subnet.contains($0.destination) == isIncoming }
+            return Set(packets.map { "\($0.transport.rawValue)/\($0.destinationPort)" })
         }
-        let passed = trace.filter { $0.droppingChain?.hasPrefix(FirewallTrace.tableName) == true }
-        func open(isIncoming: Bool) -> Set<String> {
-            let passing = services(passed.filter { subnet.contains($0.destination) == isIncoming })
-            return passing.filter { !passing.contains("\($0.prefix(3))/\(TestPacket.port)") }
+        func listed(among services: Set<String>) -> Set<String> {
+            services.filter { !services.contains("\($0.prefix(3))/\(TestPacket.port)") }
         }
-        let incoming = open(isIncoming: true)
-        let outgoing = open(isIncoming: false)
+        let isIncoming = !listed(among: passing(isIncoming: true)).isEmpty
+        let passed = passing(isIncoming: isIncoming)
+        open = listed(among: passed)
         self.drops = drops.filter { drop in
-            guard drop.traffic.isForwarded, drop.ownTable == nil, !drop.isGenerated else { return false }
-            return !incoming.isEmpty || drop.traffic == .fromContainers && !outgoing.isEmpty
+            let isMeant = isIncoming ? drop.traffic.isForwarded : drop.traffic == .fromContainers
+            return isMeant && drop.ownTable == nil && !drop.isGenerated
         }
-        if self.drops.isEmpty { return nil }
-        self.open = incoming.isEmpty ? outgoing : incoming
+        if open.isEmpty || self.drops.isEmpty { return nil }
         let offered = Set(listeners.filter(\.isService).map { "\($0.isTCP ? "tcp" : "udp")/\($0.port)" })
-        closed = offered.subtracting(services(passed))
+        closed = offered.subtracting(passed)
         cutTransport = ["tcp", "udp"].first { name in
-            offered.contains { $0.hasPrefix(name) } && !passed.contains { $0.transport.rawValue == name }
+            offered.contains { $0.hasPrefix(name) } && !passed.contains { $0.hasPrefix(name) }
         }
     }
 

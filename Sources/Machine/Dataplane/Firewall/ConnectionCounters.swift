@@ -83,7 +83,7 @@ package struct ConnectionCounters: Hashable, Sendable {
         ("udp dport != \(TestTraffic.port)", .datagramsIn), (isDatagram, .testDatagrams),
         ("\(isCall) tcp dport \(TestTraffic.port)", .testCalls), (isCall, .callsIn), (isAnswer, .answersIn),
     ]
-    private static let starting: Sorting = [(isDatagram, .newDatagramsIn)]
+    private static let starting: Sorting = [("udp dport != \(TestTraffic.port)", .newDatagramsIn)]
     /// A container refuses a test call with a reset, which counts as an answer.
     private static let outgoing: Sorting = [
         ("udp dport != \(TestTraffic.port)", .datagramsOut),
@@ -117,7 +117,7 @@ package struct ConnectionCounters: Hashable, Sendable {
     /// ends here once it has passed, so that no application gets it.
     func newDatagrams(_ stage: Stage) -> (entry: String, chains: [TableContents.Chain]) {
         let isNew = "ip daddr \(AnyIPBlock(subnet).quickMatch()) \(Self.isDatagram) ct state new"
-        let entry = "\(isNew) udp dport != \(TestTraffic.port) \(isFromPeer) jump \(stage)_new"
+        let entry = "\(isNew) \(isFromPeer) jump \(stage)_new"
         let text = TestTraffic.datagramText
         let isTest = "@th,32,16 \(8 + text.count) @th,64,64 0x\(text.prefix(8).map(\.hexadecimal).joined())"
         let held = stage == .passed ? isTest : nil

@@ -183,7 +183,7 @@ extension Integration {
                 try $0.leasectl.decode(
                     machine.run(["leasectl", "doctor", "-o", "json"], environment: ["CNI_PATH": folder]))
             }
-            try await administrator.cure("cni-plugin-missing") { _, _ in
+            try await administrator.fix("cni-plugin-missing") { _, _ in
                 #expect(administrator.calls == ["apt-get install containernetworking-plugins"])
                 symlink(CNIPlugins.folder, folder)
             }
@@ -191,12 +191,12 @@ extension Integration {
             try writeText(readText(plugins.path).replacing("0.4.0", with: "9.0.0"), to: plugins.path, mode: 0o644)
             let container = try lab.addNamespace("container")
             #expect(throws: LabError.self) { try plugins.add(container) }
-            try await administrator.cure("cni-version")
+            try await administrator.fix("cni-version")
 
             // FELT_RUNTIMES may have another one.
             let programs = try machine.run(["sh", "-c", "readlink -f $(which -a iptables) | sort -u"]).lines
             for program in programs { try machine.mustRun(["mount", "--bind", "/dev/null", program]) }
-            try await administrator.cure("cni-no-iptables") { _, _ in
+            try await administrator.fix("cni-no-iptables") { _, _ in
                 #expect(administrator.calls.last == "apt-get install iptables")
                 try machine.mustRun(["umount"] + programs)
             }

@@ -37,7 +37,7 @@ extension Integration {
             }
         }
 
-        @Test func `the guide's project works under any name, and doctor cures one that leaves by its own network`()
+        @Test func `the guide's project works under any name, and doctor fixes one that leaves by its own network`()
             async throws
         {
             let site = try await Site()
@@ -69,15 +69,15 @@ extension Integration {
             let id = "container-name-shadowed"
             let shadowed = ["app-web-1", web, "shop-web-1"].map { "\(id) \($0)" }
             #expect(try site.findings() == shadowed + ["container-route \(web)"])
-            try await docker.cure("container-route")
+            try await docker.fix("container-route")
             try await site.expectSource(of: web, toBe: address)
 
-            try await docker.cure("container-name-shadowed", of: "app-web-1") { fix in
+            try await docker.fix("container-name-shadowed", of: "app-web-1") { fix in
                 #expect(fix.contains("rename one of the two"))
                 try docker.mustRun(["rename", "cache", "page-cache"])
             }
             try await docker.expect("cache", [docker.anyAddress(of: "app-cache-1")], in: "app-web-1", site.resolvers)
-            try await docker.cure("container-name-shadowed", of: web) { fix in
+            try await docker.fix("container-name-shadowed", of: web) { fix in
                 #expect(fix.contains("from its dns_search"))
                 try ComposeProject("blog", on: docker, file.replacing(" dns_search: felt.internal,", with: ""))
             }
@@ -111,7 +111,7 @@ extension Integration {
             // Earlier releases fall back to public servers, and Felt diverts those queries.
             let lacksServers = try docker.release() >= 28
             #expect(try site.findings() == (lacksServers ? ["container-dns web"] : []))
-            if lacksServers { try await docker.cure("container-dns") }
+            if lacksServers { try await docker.fix("container-dns") }
             try await docker.expect("db.felt.internal", [site.db.address], in: "web", site.resolvers)
 
             for name in ["till", "web"] { try docker.mustRun(["exec", name, "sh", "-c", ": >/tmp/ill"]) }
@@ -120,14 +120,14 @@ extension Integration {
             try await peer.expectNames("db", "front", "till", "web")
             try docker.startContainer("deaf", options: ["--dns=127.0.0.1"])
             #expect(try site.findings() == ["container-dns deaf"])
-            try await docker.cure("container-dns", of: "deaf") { _ in
+            try await docker.fix("container-dns", of: "deaf") { _ in
                 try docker.mustRun(["rm", "--force", "deaf"])
                 try docker.startContainer("deaf", options: ["--dns=192.0.2.53"])
             }
             try await docker.expect("db.felt.internal", [site.db.address], in: "deaf", site.resolvers)
         }
 
-        @Test func `an internal network has no names, is no fault, and stays closed after a cure`() async throws {
+        @Test func `an internal network has no names, is no fault, and stays closed after a fix`() async throws {
             let site = try await Site()
             let docker = site.docker
             _ = try docker.fitNetwork(["--compose"])
@@ -155,7 +155,7 @@ extension Integration {
             try docker.machine.mustRun(["sh", "-c", script])
             #expect(try !site.db.ping(address, limit: 1).succeeded)
             // The check's own container might join the internal network, so web and vault stand in for it.
-            try await docker.cure("forward-drop", packets: .among([site.lab.nodes[1]]))
+            try await docker.fix("forward-drop", packets: .among([site.lab.nodes[1]]))
             #expect(try site.db.ping(address).succeeded)
             // An answer would be dropped in any case, so count what arrives.
             let count = ["awk", "/^Icmp: [0-9]/ { print $2 }", "/proc/net/snmp"]
@@ -174,7 +174,7 @@ extension Integration {
             try docker.machine.mustRun(strict)
             _ = try docker.run(in: web, strict)
             #expect(try !site.db.ping(side, limit: 1).succeeded)
-            try await docker.cure("container-rp-filter", packets: .among([site.lab.nodes[1]]))
+            try await docker.fix("container-rp-filter", packets: .among([site.lab.nodes[1]]))
             #expect(try site.db.ping(side).succeeded)
 
             try docker.mustRun(["kill", web])

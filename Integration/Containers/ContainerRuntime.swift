@@ -226,9 +226,9 @@ final class ContainerRuntime {
         return try JSONDecoder().decode(DoctorReport.self, from: Data(run.output.utf8))
     }
 
-    /// Runs the remedy of a finding, which there must be, and then checks as `Administrator.cure` does.
+    /// Runs the remedy of a finding, which there must be, and then checks as `Administrator.fix` does.
     /// - Parameter byHand: does what the remedy's comment says.
-    @discardableResult func cure(
+    @discardableResult func fix(
         _ id: String, of subject: String? = nil, packets: PacketCheck = PacketCheck(),
         byHand: (_ fix: String) async throws -> Void = { _ in }
     ) async throws -> Command {

@@ -72,9 +72,9 @@ extension Integration {
                 }
                 let changed: Command
                 if kind == .podman {
-                    changed = try await runtime.cure("overlap-podman")
+                    changed = try await runtime.fix("overlap-podman")
                 } else {
-                    changed = try await runtime.cure("containers-stale") { _ in
+                    changed = try await runtime.fix("containers-stale") { _ in
                         // It keeps its former address until then.
                         if kind == .lxd { try runtime.restartContainer("web") }
                     }
@@ -240,7 +240,7 @@ extension Integration {
                 _ = try docker.fitNetwork(["--compose"])
                 try node.leasectl.must("move", "--force", "--wait")
                 try await waitUntil("doctor finds the former subnet", docker.finding("overlap-docker")) { $0 != nil }
-                try await docker.cure("overlap-docker")
+                try await docker.fix("overlap-docker")
             }
         }
 
@@ -299,7 +299,7 @@ extension Integration {
                 try docker.startContainer("web", options: ["--ip", fixed])
                 try docker.mustRun(["stop", "--time", "0", "web"])
                 try docker.mustRun(["network", "prune", "--force"])
-                #expect(try await docker.cure("network-missing").output.contains(" made"))
+                #expect(try await docker.fix("network-missing").output.contains(" made"))
                 try docker.mustRun(["start", "web"])
                 #expect(try await docker.address(of: "web") == fixed)
             }

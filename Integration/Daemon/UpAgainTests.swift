@@ -184,8 +184,8 @@ extension Integration {
             let second = try line("shops")
             let up = try paste(second, on: machine)
             #expect(up.output.contains("has not put it into shops"), "\(up)")
-            let cure = try #require(up.output.firstMatch(of: /sudo leasectl (node groups .*)/), "\(up)").1
-            #expect(try admin.leasectl.run(cure.split(separator: " ").map(String.init)).succeeded)
+            let fix = try #require(up.output.firstMatch(of: /sudo leasectl (node groups .*)/), "\(up)").1
+            #expect(try admin.leasectl.run(fix.split(separator: " ").map(String.init)).succeeded)
             #expect(try admin.leasectl.roster().machines.last?.groups == ["north", "shops"])
             #expect(try !paste(second, on: machine).output.contains("member already"))
         }

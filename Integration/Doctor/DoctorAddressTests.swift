@@ -25,7 +25,7 @@ extension Integration {
                 $0.output.contains("--public-ip")
             }
             #expect(try !shop.leasectl.run("status").output.contains("--public-ip"))
-            try await lab.administrator.cure("public-ip-missing", saying: ["203.0.113.1"], packets: .among([]))
+            try await lab.administrator.fix("public-ip-missing", saying: ["203.0.113.1"], packets: .among([]))
             try await waitUntil("the shop has the address", shop.leasectl.must("list").output) {
                 $0.contains("203.0.113.1")
             }

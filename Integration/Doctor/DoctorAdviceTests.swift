@@ -32,7 +32,7 @@ extension Integration {
             try fresh.stop()
             try lab.heal()
             fresh.options.join = []
-            try await lab.administrator.cure("daemon-down", isAlone: true, on: fresh) { fix, _ in
+            try await lab.administrator.fix("daemon-down", isAlone: true, on: fresh) { fix, _ in
                 #expect(fix == advice)
                 #expect(fresh.daemon == nil)
                 fresh.options.join = [try await token(printedOn: first)]
@@ -41,7 +41,7 @@ extension Integration {
             // The founder has a cluster, and is only started.
             try fresh.stop()
             try first.stop()
-            try await lab.administrator.cure("daemon-down", on: first)
+            try await lab.administrator.fix("daemon-down", on: first)
         }
 
         @Test(arguments: [false, true])
@@ -50,7 +50,7 @@ extension Integration {
             let node = lab.nodes[1]
             if isManaged { try await lab.enableRoster() }
             try node.leasectl.must("leave", "--wait")
-            try await lab.administrator.cure("node-left", isAlone: true, on: node)
+            try await lab.administrator.fix("node-left", isAlone: true, on: node)
         }
 
         @Test func `a machine that has left sends no probes, so no port counts as blocked`() async throws {
@@ -136,7 +136,7 @@ extension Integration {
             let (first, node) = (lab.nodes[0], lab.nodes[1])
             try first.leasectl.must("node", "ban", "n2")
             try await waitUntil("it has been told", node.leasectl.status().state) { $0 == "banned" }
-            try await lab.administrator.cure("node-banned", isAlone: true, on: node) { _, _ in
+            try await lab.administrator.fix("node-banned", isAlone: true, on: node) { _, _ in
                 #expect(fileExists("\(node.stateFolder)/identity.banned"))
                 node.options.join = [try await token(printedOn: first)]
                 try await node.bringUp()
@@ -151,7 +151,7 @@ extension Integration {
             try lab.nodes[place].namespace.run(
                 "nft", "table inet broken { chain i { type filter hook input priority 0; udp dport 8473 drop; }; }")
             try await lab.nodes.bringUp()
-            try await lab.administrator.cure("seeds-silent", saying: [seed.address], on: node)
+            try await lab.administrator.fix("seeds-silent", saying: [seed.address], on: node)
         }
     }
 
@@ -164,9 +164,9 @@ extension Integration {
             let key = try readText(lab.keyFile)
             try writeText(" # cluster 00000000000000ab\n" + key, to: lab.keyFile)
             kill(try #require(node.daemon).pid, SIGSTOP)
-            try await administrator.cure("daemon-down", saying: ["did not answer"])
+            try await administrator.fix("daemon-down", saying: ["did not answer"])
 
-            try await administrator.cure("setting-tolerated", of: "--key-file", isAlone: true) { fix, _ in
+            try await administrator.fix("setting-tolerated", of: "--key-file", isAlone: true) { fix, _ in
                 try writeText(key, to: lab.keyFile)
                 try await administrator.carryOut(fix.commandInComment)
             }
@@ -174,7 +174,7 @@ extension Integration {
             let (nft, clock) = ("\(lab.folder)/nft", "\(lab.folder)/clock")
             try writeText("#!/bin/sh\necho nftables v0.9.3\n", to: nft, mode: 0o755)
             administrator.examine = { try $0.doctor(environment: ["PATH": "\(lab.folder):/usr/sbin:/usr/bin"]) }
-            try await administrator.cure("program-too-old", of: "nft", isAlone: true) { _, _ in
+            try await administrator.fix("program-too-old", of: "nft", isAlone: true) { _, _ in
                 #expect(administrator.calls.last == "apt-get install nftables")
                 unlink(nft)
             }
@@ -182,7 +182,7 @@ extension Integration {
             try writeText("\(-time(nil))\n", to: clock)
             let environment = try FaultLibrary(in: lab.folder).environment(["CLOCK": clock])
             administrator.examine = { try $0.doctor(environment: environment) }
-            try await administrator.cure("clock-unset", isAlone: true) { _, _ in
+            try await administrator.fix("clock-unset", isAlone: true) { _, _ in
                 #expect(administrator.calls.last == "timedatectl set-ntp true")
                 try writeText("0\n", to: clock)
             }
@@ -198,7 +198,7 @@ extension Integration {
                 #expect(try admin.leasectl.run(["allow"] + rule).succeeded)
             }
             try await waitUntil("it is cut off", shop.leasectl.run("status").output) { $0.contains("cut off") }
-            try await lab.administrator.cure("access-unenforced", on: shop) { _, _ in
+            try await lab.administrator.fix("access-unenforced", on: shop) { _, _ in
                 #expect(lab.administrator.calls == ["apt-get install nftables"])
                 try shop.giveNFT(nil)
             }

@@ -30,7 +30,7 @@ extension Integration {
             try await waitUntil("the admin's subnet is in use", member.leasectl.lease(of: admin)?.class) {
                 $0 == "used"
             }
-            try await administrator.cure("pool-full", isAlone: true, on: member, packets: .among([admin, member])) {
+            try await administrator.fix("pool-full", isAlone: true, on: member, packets: .among([admin, member])) {
                 fix, _ in
                 #expect(fix.hasPrefix("ssh \(admin.address) leasectl release "))
             }
@@ -41,7 +41,7 @@ extension Integration {
             for node in [admin, member] {
                 try await waitUntil("n3 is missed", node.leasectl.status().peers.unreachable) { $0 == 1 }
             }
-            try await administrator.cure("pool-full", on: member) { fix, _ in
+            try await administrator.fix("pool-full", on: member) { fix, _ in
                 #expect(try admin.leasectl.list().count == 3)
                 #expect(fix.contains("on the admin: "))
                 try await administrator.carryOut(fix.commandInComment.replacing("NODE", with: "n3"), on: admin)
@@ -58,7 +58,7 @@ extension Integration {
             try await lab.waitConverged()
             let words = ["9 of 10 subnets are used, 1 free"]
             let packets = try others(in: lab, than: lab.administrator.find("pool-low").fix)
-            try await lab.administrator.cure("pool-low", saying: words, isAlone: true, packets: packets)
+            try await lab.administrator.fix("pool-low", saying: words, isAlone: true, packets: packets)
         }
 
         @Test func `a node that finds no subnet is not ready`() async throws {
@@ -71,7 +71,7 @@ extension Integration {
                 $0.peers.alive == 1 && !$0.ready && $0.lease == nil
             }
             #expect(try owner.doctor().finding("not-ready") == nil)
-            try await administrator.cure("not-ready", saying: ["a free subnet"], on: node, packets: .among([node])) {
+            try await administrator.fix("not-ready", saying: ["a free subnet"], on: node, packets: .among([node])) {
                 _, log in
                 #expect(log.contains("no subnet is free"))
                 // The other node gives its subnet back, because no container uses it.
@@ -92,7 +92,7 @@ extension Integration {
             try await lab.nodes.bringUp()
             try await waitUntil("n1 knows n2's lease", near.leasectl.list().count) { $0 == 2 }
             try await waitUntil("n1 has planned its routes", near.log) { $0.contains("peer-skipped") }
-            try await lab.administrator.cure("peer-skipped", of: "n2", saying: ["not on-link"], isAlone: true) {
+            try await lab.administrator.fix("peer-skipped", of: "n2", saying: ["not on-link"], isAlone: true) {
                 fix, _ in
                 #expect(fix.contains("one LAN: put both machines into it"))
                 try far.namespace.ip(
@@ -111,7 +111,7 @@ extension Integration {
                 try await waitUntil("the former n2 is missed", node.leasectl.status().peers.unreachable) { $0 == 1 }
                 #expect(try node.doctor().ids == ["clone-name"])
             }
-            try await lab.administrator.cure("clone-name", of: "n2", on: renewed)
+            try await lab.administrator.fix("clone-name", of: "n2", on: renewed)
         }
 
         @Test func `a copied machine, and two machines with the same name`() async throws {
@@ -141,8 +141,8 @@ extension Integration {
             let members = try await lab.administrator.carryOut(remedy)
             #expect(members.output.contains("unreachable"), "\(members)")
             try await lab.nodes[2].bringUp()
-            try await lab.administrator.cure("clone-name", of: "n2")
-            try await lab.administrator.cure("clone-fingerprint")
+            try await lab.administrator.fix("clone-name", of: "n2")
+            try await lab.administrator.fix("clone-fingerprint")
         }
     }
 
@@ -154,7 +154,7 @@ extension Integration {
             let reserve = try node.leasectl.base.joined(separator: " ") + " reserve self 10.244.$i.0/24"
             let script = "for i in $(seq 200); do \(reserve); done >/dev/null 2>&1"
             let busy = try BackgroundProcess(node.namespace.inside(["sh", "-c", script]), log: "\(lab.folder)/busy")
-            try await administrator.cure("store-busy") { _, events in
+            try await administrator.fix("store-busy") { _, events in
                 #expect(events.contains("moved"))
                 try busy.stop(SIGKILL)
             }
@@ -164,18 +164,18 @@ extension Integration {
                 "sqlite3 \(database) 'PRAGMA wal_checkpoint(TRUNCATE)' && "
                     + "head -c 8192 /dev/urandom | dd of=\(database) bs=4096 seek=1 conv=notrunc 2>&1")
             let isReadable = try node.doctor().finding("store-damaged") != nil
-            try await administrator.cure(isReadable ? "store-damaged" : "store-unreadable")
+            try await administrator.fix(isReadable ? "store-damaged" : "store-unreadable")
             try node.stop()
             // The header counts free pages that do not exist.
             try node.namespace.shell(
                 "sqlite3 \(database) 'PRAGMA wal_checkpoint(TRUNCATE)' && "
                     + "printf x | dd of=\(database) bs=1 seek=39 conv=notrunc 2>&1")
-            try await administrator.cure("store-damaged")
+            try await administrator.fix("store-damaged")
             try node.namespace.shell("dd if=/dev/urandom of=\(database) bs=100 count=1 conv=notrunc 2>&1")
-            try await administrator.cure("store-unreadable", saying: ["not a SQLite database"])
+            try await administrator.fix("store-unreadable", saying: ["not a SQLite database"])
             try node.stop()
             try node.namespace.shell("rm -f \(database)*")
-            try await administrator.cure("store-unreadable", saying: ["felt.db"])
+            try await administrator.fix("store-unreadable", saying: ["felt.db"])
         }
 
         @Test(.needs(.noSanitizer)) func `a disk that refuses writes`() async throws {
@@ -195,7 +195,7 @@ extension Integration {
                 let report = try node.doctor()
                 return report.finding("store-unwritable") == nil ? "\(report)" : nil
             }
-            try await administrator.cure("store-unwritable") { _, shown in
+            try await administrator.fix("store-unwritable") { _, shown in
                 #expect(shown.contains("Mounted on"))
                 #expect(administrator.calls == ["journalctl --vacuum-size=50M", "apt-get clean"])
                 unlink(errors)
@@ -237,7 +237,7 @@ extension Integration {
             try lab.writeKey(to: other)
             let datagram = DatagramSealer(ring: try KeyFile(path: other).read()).seal([1, 2, 3])
             let flood = try Flood([datagram], in: lab.addHost(), to: node.address, pause: 20_000)
-            try await lab.administrator.cure("key-unknown", isAlone: true) { _, log in
+            try await lab.administrator.fix("key-unknown", isAlone: true) { _, log in
                 #expect(log.contains("192.168.50.200"))
                 await flood.stop()
             }

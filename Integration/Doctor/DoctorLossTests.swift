@@ -28,7 +28,7 @@ extension Integration {
             let firewall = try NetworkFirewall(
                 in: lab,
                 dropping: "udp dport { 8472, 8473 } accept; ip protocol icmp accept; iifname p-n3 ether type ip")
-            try await lab.administrator.cure("test-packet-lost", of: "n3", saying: ["plain"], isAlone: true) { fix, _ in
+            try await lab.administrator.fix("test-packet-lost", of: "n3", saying: ["plain"], isAlone: true) { fix, _ in
                 try firewall.open(as: fix)
             }
         }
@@ -41,7 +41,7 @@ extension Integration {
                 "input",
                 "iifname flannel.1 udp dport 8473 drop; ip length > 1000 icmp type echo-request numgen inc mod 4 != 3 drop; "
                     + "ip length < 1000 iifname flannel.1 icmp type echo-request numgen inc mod 2 0 drop")
-            try await lab.administrator.cure("packet-loss", of: "n2", saying: ["of 25"], isAlone: true) { _, counters in
+            try await lab.administrator.fix("packet-loss", of: "n2", saying: ["of 25"], isAlone: true) { _, counters in
                 #expect(counters.contains("errors"))
                 // The faulty link is repaired.
                 try peer.namespace.run("nft", "flush chain inet trouble c")

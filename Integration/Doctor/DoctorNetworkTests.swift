@@ -25,7 +25,7 @@ extension Integration {
             let advice = try await lab.administrator.search("vxlan-blocked", on: lab.nodes[1])
             #expect(advice.count == 2)
             #expect(advice.allSatisfy { $0.contains("neither machine drops the packets: open UDP port 8472") })
-            try await lab.administrator.cure("vxlan-blocked", isAlone: true) { fix, _ in try firewall.open(as: fix) }
+            try await lab.administrator.fix("vxlan-blocked", isAlone: true) { fix, _ in try firewall.open(as: fix) }
         }
 
         @Test func `a network that drops containers' addresses on plain routes`() async throws {
@@ -36,7 +36,7 @@ extension Integration {
             try await lab.waitForFaults(1)
             let advice = try await lab.administrator.search("path-none", on: lab.nodes[1])
             #expect(advice.map { $0.contains("neither machine drops the packets: let packets within") } == [true])
-            try await lab.administrator.cure("path-none") { fix, _ in try firewall.open(as: fix) }
+            try await lab.administrator.fix("path-none") { fix, _ in try firewall.open(as: fix) }
         }
     }
 
@@ -49,7 +49,7 @@ extension Integration {
             }
             let advice = try await lab.administrator.search("gossip-blocked", on: lab.nodes[1])
             #expect(advice.map { $0.hasSuffix("open UDP port 8473 in the network between n1 and n2") } == [true])
-            try await lab.administrator.cure("gossip-blocked") { fix, _ in try firewall.open(as: fix) }
+            try await lab.administrator.fix("gossip-blocked") { fix, _ in try firewall.open(as: fix) }
         }
 
         @Test func `a network that drops feltd's port between two new machines`() async throws {
@@ -59,7 +59,7 @@ extension Integration {
             try await lab.nodes.bringUp()
             let advice = try await lab.administrator.search("seeds-silent", on: lab.nodes[1])
             #expect(advice.map { $0.contains("neither machine drops the packets: open UDP port 8473") } == [true])
-            try await lab.administrator.cure("seeds-silent") { fix, _ in try firewall.open(as: fix) }
+            try await lab.administrator.fix("seeds-silent") { fix, _ in try firewall.open(as: fix) }
         }
     }
 
@@ -73,7 +73,7 @@ extension Integration {
                 let report = try node.doctor()
                 return report.finding("one-way") == nil ? "\(report)" : nil
             }
-            try await lab.administrator.cure("one-way", of: "n2") { fix, _ in try firewall.open(as: fix) }
+            try await lab.administrator.fix("one-way", of: "n2") { fix, _ in try firewall.open(as: fix) }
         }
 
         @Test func `a network that passes feltd's probes in the tunnel, and not the containers' packets`() async throws
@@ -84,11 +84,11 @@ extension Integration {
             let firewall = try NetworkFirewall(in: lab, dropping: "udp dport 8472 @th,416,16 33434")
             let advice = try await lab.administrator.search("test-packet-lost", on: lab.nodes[1])
             #expect(advice.map { $0.contains("neither machine drops the packets") } == [true])
-            try await lab.administrator.cure("test-packet-lost") { fix, _ in try firewall.open(as: fix) }
+            try await lab.administrator.fix("test-packet-lost") { fix, _ in try firewall.open(as: fix) }
         }
     }
 
-    /// A cure lets the cluster's packets pass, and no others.
+    /// A fix lets the cluster's packets pass, and no others.
     @Suite(.serialized) struct DoctorOpeningTests {
         private static func iptables(_ program: String) -> String {
             "\(program) -P FORWARD DROP; \(program) -A INPUT -p udp --dport 8472 -j DROP"
@@ -111,7 +111,7 @@ extension Integration {
             try node.namespace.shell(firewall)
             try await lab.administrator.carryOut(lab.administrator.find("vxlan-blocked", saying: ["drops them"]).fix)
             try await waitUntil("the tunnel works", node.doctor().ids) { $0 == ["forward-drop"] }
-            try await lab.administrator.cure("forward-drop")
+            try await lab.administrator.fix("forward-drop")
             let neighbour = try lab.addHost("neighbour")
             let boxes = [try await lab.mailbox(in: neighbour), try await lab.mailbox(in: other.namespace)]
             let letters = [
@@ -128,7 +128,7 @@ extension Integration {
             try lab.connectSecondLAN(behind, to: node)
             try neighbour.ip("route add 192.168.60.0/24 via \(node.address)")
             try node.namespace.set("net/ipv4/ip_forward", to: "0")
-            try await lab.administrator.cure("ip-forward", isAlone: true)
+            try await lab.administrator.fix("ip-forward", isAlone: true)
             let letters = [
                 neighbour.letter("transit", to: Lab.secondLANHost), node.namespace.letter("own", to: Lab.secondLANHost),
             ]

@@ -25,10 +25,10 @@ extension Integration {
                 "table inet strict { chain i { type filter hook input priority 0; policy drop; iifname eth0 accept; "
                     + "ct state established,related accept; }; }")
             try drop("udp dport 8472", on: lab.nodes[1])
-            try await lab.administrator.cure("vxlan-blocked", of: "n2", saying: ["8472"], isAlone: true)
+            try await lab.administrator.fix("vxlan-blocked", of: "n2", saying: ["8472"], isAlone: true)
             try lab.nodes[1].stop(SIGKILL)
             try lab.nodes[1].namespace.ip("link del flannel.1")
-            try await lab.administrator.cure("vxlan-closed")
+            try await lab.administrator.fix("vxlan-closed")
         }
 
         @Test func `no peer is blamed after a boot without feltd`() async throws {
@@ -51,7 +51,7 @@ extension Integration {
                 add chain ip strict early { type filter hook prerouting priority -300; }
                 add rule ip strict early iifname "flannel.1" drop
                 """)
-            try await lab.administrator.cure(id, isAlone: true)
+            try await lab.administrator.fix(id, isAlone: true)
             #expect(try lab.nodes[0].doctor().ids.isEmpty)
         }
 
@@ -82,7 +82,7 @@ extension Integration {
             try node.namespace.ip("addr flush dev eth0")
             try node.namespace.ip("link set eth0 \(link)")
             try await waitUnreachable(node)
-            try await lab.administrator.cure("address-lost", of: "eth0", saying: [node.address], isAlone: true)
+            try await lab.administrator.fix("address-lost", of: "eth0", saying: [node.address], isAlone: true)
             try await waitUntil("the peers are back", node.doctor()) { $0.ids.isEmpty }
         }
 
@@ -91,17 +91,17 @@ extension Integration {
             let (node, peer) = (lab.nodes[0], lab.nodes[1])
             try drop("udp dport 8473", on: peer)
             try await waitUnreachable(node)
-            try await lab.administrator.cure("gossip-blocked", of: "n2", isAlone: true)
+            try await lab.administrator.fix("gossip-blocked", of: "n2", isAlone: true)
             try peer.stop(SIGKILL)
             try await waitUnreachable(node)
-            try await lab.administrator.cure("peer-daemon-down", of: "n2")
+            try await lab.administrator.fix("peer-daemon-down", of: "n2")
             try peer.namespace.ip("link set eth0 down")
             try await waitUnreachable(node)
             // Another peer answers, so this machine's own network is not the cause.
             let third = try lab.addNode()
             third.options.join = [node.address]
             try await third.bringUp()
-            try await lab.administrator.cure("peer-unreachable", of: "n2") { fix, _ in
+            try await lab.administrator.fix("peer-unreachable", of: "n2") { fix, _ in
                 #expect(fix.hasPrefix("# switch n2 on"))
                 #expect(!fix.contains("leasectl node"))
                 try peer.namespace.ip("link set eth0 up")
@@ -113,7 +113,7 @@ extension Integration {
             try drop("iifname flannel.1 udp dport 8473", on: lab.nodes[1])
             // The switch drops larger packets silently.
             try lab.fabric.ip("link set p-n2 mtu 1420")
-            try await lab.administrator.cure("mtu-path", saying: ["1400 come through"], isAlone: true) { fix, _ in
+            try await lab.administrator.fix("mtu-path", saying: ["1400 come through"], isAlone: true) { fix, _ in
                 #expect(fix.contains("on both machines"))
                 try await lab.administrator.carryOut(fix, on: lab.nodes[1])
             }
@@ -131,7 +131,7 @@ extension Integration {
                 return report.finding("one-way")?.subject == "n2" ? nil : "\(report)"
             }
             #expect(try node.leasectl.members().allSatisfy { $0.liveness == "alive" })
-            try await lab.administrator.cure("one-way")
+            try await lab.administrator.fix("one-way")
         }
 
         @Test func `packets with a wrong checksum`() async throws {
@@ -171,7 +171,7 @@ extension Integration {
             }
             try lab.nodes[0].namespace.ip("route del default")
             try await waitUnreachable(lab.nodes[0])
-            try await lab.administrator.cure("route-missing", of: "n2", isAlone: true) { _, routes in
+            try await lab.administrator.fix("route-missing", of: "n2", isAlone: true) { _, routes in
                 #expect(routes.contains("192.168.50.0/24"))
                 #expect(!routes.contains("default"))
                 // As the service that configures eth0 does.
@@ -180,7 +180,7 @@ extension Integration {
             try lab.fabric.run(
                 "nft", "table ip site { chain c { type filter hook forward priority 0; meta l4proto udp drop; }; }")
             try await waitUnreachable(lab.nodes[0])
-            try await lab.administrator.cure("udp-blocked") { fix, _ in
+            try await lab.administrator.fix("udp-blocked") { fix, _ in
                 let ports = fix.matches(of: /port (\d+)/).map(\.1).joined(separator: ", ")
                 try lab.fabric.run("nft", "insert rule ip site c udp dport { \(ports) } accept")
             }

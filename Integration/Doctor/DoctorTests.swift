@@ -27,8 +27,8 @@ extension Integration {
                 "link add f0 type veth peer name f1", "link set f0 up", "addr add 10.244.77.1/24 dev f0",
                 "route add 10.244.64.0/22 dev eth0")
             try lab.administrator.find("overlap-route", saying: ["10.244.64.0/22"])
-            try await lab.administrator.cure("overlap-address", saying: ["10.244.77.1/24"])
-            try await lab.administrator.cure("overlap-route")
+            try await lab.administrator.fix("overlap-address", saying: ["10.244.77.1/24"])
+            try await lab.administrator.fix("overlap-route")
             // That of a VPN, for example.
             try lab.nodes[0].namespace.ip("route add 10.0.0.0/8 dev eth0", "addr add 10.1.2.3/8 dev f0")
             #expect(try lab.nodes[0].doctor().ids.isEmpty)
@@ -56,7 +56,7 @@ extension Integration {
             let (pod, other) = (try node.addPod(), try lab.nodes[1].addPod())
             try node.leasectl.must("move", "--force", "--wait")
             try await waitUntil("doctor sees them", node.doctor()) { $0.finding("containers-stale") != nil }
-            try await lab.administrator.cure("containers-stale", saying: ["1 container on cni0"])
+            try await lab.administrator.fix("containers-stale", saying: ["1 container on cni0"])
             try await waitUntil("the pods reach each other", other.ping(pod)) { $0.succeeded }
         }
 
@@ -86,7 +86,7 @@ extension Integration {
             try lab.addNamespace("twin").ip(
                 "address add \(lab.nodes[0].subnetEnv().subnet.base.advanced(by: 1))/24 dev lo")
             try lab.nodes[0].namespace.ip(breakage)
-            try await lab.administrator.cure("containers-cut", of: "cni0", saying: [pod.address])
+            try await lab.administrator.fix("containers-cut", of: "cni0", saying: [pod.address])
             #expect(try other.ping(pod).succeeded)
             // With a second such bridge, doctor cannot tell which one is theirs.
             try lab.nodes[0].namespace.ip(
@@ -103,7 +103,7 @@ extension Integration {
             let route = "\(try node.subnetEnv().subnet) via 192.168.50.9 dev eth0"
             try node.namespace.ip("route prepend \(route)")
             try await waitUntil("status names it", node.leasectl.run("status")) { $0.output.contains(route) }
-            try await lab.administrator.cure("hidden-subnet")
+            try await lab.administrator.fix("hidden-subnet")
             try await waitUntil("status is content", node.leasectl.run("status")) { !$0.output.contains(route) }
         }
 
@@ -117,7 +117,7 @@ extension Integration {
                 "etc/containers/networks/lab.json": #"{"subnets":[{"subnet":"10.244.201.0/24"}]}"#,
             ])
             let administrator = lab.administrator
-            try await administrator.cure("overlap-docker", of: "10.244.200.0/24")
+            try await administrator.fix("overlap-docker", of: "10.244.200.0/24")
             #expect(administrator.calls == ["systemctl restart docker"])
             #expect(try readText("\(node.folder)/root/etc/docker/daemon.json").contains(#""mtu":1400"#))
             // podman itself does not run here. The remedy follows its manual.
@@ -138,9 +138,9 @@ extension Integration {
             }
             try spoil()
             #expect(try node.doctor().ids == ["ip-forward", "rp-filter"])
-            try await lab.administrator.cure("ip-forward")
-            try await lab.administrator.cure("rp-filter")
-            // Takes the first cure back.
+            try await lab.administrator.fix("ip-forward")
+            try await lab.administrator.fix("rp-filter")
+            // Takes the first fix back.
             node.options.extra = []
             try await node.restart()
             try node.namespace.set("net/ipv4/ip_forward", to: "1")
@@ -249,7 +249,7 @@ extension Integration {
             try lab.nodes[0].namespace.run("iptables-legacy", "-P", "FORWARD", "DROP")
             let finding = try lab.administrator.find("forward-drop", isAlone: true)
             #expect(finding.fix.hasPrefix("iptables-legacy -A FORWARD -s 10.244.0.0/16"), "\(finding)")
-            try await lab.administrator.cure("forward-drop")
+            try await lab.administrator.fix("forward-drop")
             #expect(try lab.nodes[0].doctor().ids.isEmpty)
         }
 
@@ -258,7 +258,7 @@ extension Integration {
             let pod = try lab.nodes[0].addPod()
             let subnet = try lab.nodes[0].subnetEnv().subnet
             try lab.nodes[0].namespace.ip("rule add to \(subnet) prohibit priority 10")
-            try await lab.administrator.cure("forward-lost", isAlone: true)
+            try await lab.administrator.fix("forward-lost", isAlone: true)
             // In a family of chains that the trace does not show.
             try lab.nodes[0].namespace.run(
                 "nft",
@@ -285,11 +285,11 @@ extension Integration {
                 "dhcpcd-device", "networkd-device", "networkd-routes", "networkmanager-device", "udev-mac-policy",
             ]
             #expect(try node.doctor(files: files).ids == ids)
-            try await lab.administrator.cure("dhcpcd-device")
-            try await lab.administrator.cure("networkd-device")
-            try await lab.administrator.cure("networkd-routes")
-            try await lab.administrator.cure("networkmanager-device")
-            try await lab.administrator.cure("udev-mac-policy")
+            try await lab.administrator.fix("dhcpcd-device")
+            try await lab.administrator.fix("networkd-device")
+            try await lab.administrator.fix("networkd-routes")
+            try await lab.administrator.fix("networkmanager-device")
+            try await lab.administrator.fix("udev-mac-policy")
             let calls = lab.administrator.calls
             let services = ["udevadm control", "networkctl reload", "nmcli general", "systemd-networkd", "dhcpcd"]
             #expect(services.allSatisfy { service in calls.contains { $0.contains(service) } }, "\(calls)")
@@ -305,7 +305,7 @@ extension Integration {
             // feltd would adapt the MTU.
             try lab.nodes[0].stop(SIGKILL)
             try lab.nodes[0].namespace.ip("link set eth0 mtu 1460")
-            try await lab.administrator.cure("mtu-device", saying: ["1450", "1460"]) { _, _ in
+            try await lab.administrator.fix("mtu-device", saying: ["1450", "1460"]) { _, _ in
                 _ = try lab.nodes[1].doctor()
             }
         }
@@ -323,17 +323,17 @@ extension Integration {
             #expect(!stopped.ids.contains { $0.hasPrefix("kernel-") }, "\(stopped)")
             try node.namespace.ip(
                 "route add 10.244.250.0/24 via 10.244.250.0 dev flannel.1 onlink proto 70")
-            try await administrator.cure("kernel-stale", of: "10.244.250.0/24")
-            let cured = try node.doctor()
-            #expect(cured.ids.isEmpty, "\(cured)")
+            try await administrator.fix("kernel-stale", of: "10.244.250.0/24")
+            let fixed = try node.doctor()
+            #expect(fixed.ids.isEmpty, "\(fixed)")
             try node.stop()
             try node.namespace.ip("route del \(subnet)")
-            try await administrator.cure("kernel-missing", of: "\(subnet)")
+            try await administrator.fix("kernel-missing", of: "\(subnet)")
             try node.stop()
             try node.namespace.ip("neigh replace \(subnet.base) lladdr 02:00:00:00:00:99 dev flannel.1 nud permanent")
-            try await administrator.cure("kernel-differs", of: "\(subnet.base)", saying: ["02:00:00:00:00:99"])
+            try await administrator.fix("kernel-differs", of: "\(subnet.base)", saying: ["02:00:00:00:00:99"])
             try node.stop()
-            try await administrator.cure("daemon-down")
+            try await administrator.fix("daemon-down")
         }
 
         @Test func `a foreign VXLAN device with our VNI`() async throws {
@@ -344,7 +344,7 @@ extension Integration {
                     "link del flannel.1", "link add other0 type vxlan id 1 dev eth0 dstport 8472 nolearning")
             }
             try await waitUntil("feltd finds the VNI taken", node.doctor()) { $0.finding("dataplane-refused") != nil }
-            try await lab.administrator.cure("dataplane-refused", saying: ["\"other0\""])
+            try await lab.administrator.fix("dataplane-refused", saying: ["\"other0\""])
             try await lab.waitConverged()
             #expect(try node.doctor().ids.isEmpty)
         }
@@ -368,7 +368,7 @@ extension Integration {
             await #expect(throws: LabError.self) { try await closed.checkStillClosed(after: fix) }
         }
 
-        @Test func `every finding is cured in a test, or listed with the reason why it is not`() throws {
+        @Test func `every finding is fixed in a test, or listed with the reason why it is not`() throws {
             let folder = DocumentationPage.packageFolder
             /// The identifiers in the first column of the table below a heading.
             func ids(below heading: String, in page: String) throws -> Set<Substring> {
@@ -378,12 +378,12 @@ extension Integration {
                 return Set(cells.flatMap { $0.matches(of: /`([a-z0-9-]+)`/).map(\.1) })
             }
             let all = Set(Problem.all.filter(\.hasCheck).map { $0.findingID[...] })
-            let excused = try ids(below: "Doctor's cures", in: "internals/testing.md")
+            let excused = try ids(below: "Doctor's fixes", in: "internals/testing.md")
             let calls = try Command.mustRun([
-                "grep", "-rhzoP", #"\.cure\(\s*"[a-z0-9-]+""#, "--include=*.swift", "\(folder)/Integration",
+                "grep", "-rhzoP", #"\.fix\(\s*"[a-z0-9-]+""#, "--include=*.swift", "\(folder)/Integration",
             ])
-            let cured = Set(calls.output.matches(of: /"([a-z0-9-]+)"/).map(\.1))
-            #expect(all.subtracting(cured).sorted() == excused.sorted())
+            let fixed = Set(calls.output.matches(of: /"([a-z0-9-]+)"/).map(\.1))
+            #expect(all.subtracting(fixed).sorted() == excused.sorted())
         }
 
         @Test func `some test has seen every finding`() throws {

@@ -63,7 +63,7 @@ extension Integration {
                 #expect(command.status == .exited(5) && command.output.contains("do not arrive at n2"), "\(command)")
             }
             #expect(try node.leasectl.must("list", "-o", "wide").output.contains("none (blocked)"))
-            try await lab.administrator.cure("vxlan-blocked", saying: ["at this machine", "inet mine"], on: peer)
+            try await lab.administrator.fix("vxlan-blocked", saying: ["at this machine", "inet mine"], on: peer)
             try await waitPath(from: node, to: peer) { $0.kind == .lan }
             #expect(try transfers(from: node, to: peer))
             try peer.stop()
@@ -88,7 +88,7 @@ extension Integration {
             #expect(try !transfers(from: node, to: peer))
             try await waitPath(from: peer, to: node) { $0.cause == .diverted && $0.side == .here }
             try await waitPath(from: node, to: peer) { $0.cause == .diverted && $0.side == .there }
-            try await lab.administrator.cure("path-diverted", saying: ["on n2"], isAlone: true)
+            try await lab.administrator.fix("path-diverted", saying: ["on n2"], isAlone: true)
             #expect(try transfers(from: node, to: peer))
         }
 
@@ -103,7 +103,7 @@ extension Integration {
             try await waitUntil("doctor says so", lab.nodes[0].doctor()) {
                 $0.finding("path-none")?.what.contains("do not arrive at n2") == true
             }
-            try await lab.administrator.cure("path-none")
+            try await lab.administrator.fix("path-none")
             #expect(try transfers(from: node, to: peer))
         }
 

@@ -27,7 +27,7 @@ extension Integration {
                         && upgradesPeer == (version == 1) && report.finding("gossip-blocked") == nil
                 }
             }
-            try await lab.administrator.cure("gossip-version") { _, _ in
+            try await lab.administrator.fix("gossip-version") { _, _ in
                 #expect(lab.administrator.calls == ["apt-get install ./felt_*.deb"])
                 try listener.stop()
                 try await peer.bringUp()

@@ -25,7 +25,7 @@ extension Integration {
             command.output.split(separator: "\n").first { $0.split(separator: " ").prefix(2).contains(name[...]) } ?? ""
         }
 
-        @Test func `a broken tunnel between two other machines is shown once, and its advice cures it`() async throws {
+        @Test func `a broken tunnel between two other machines is shown once, and its advice fixes it`() async throws {
             let lab = try await Lab.cluster(nodes: 3)
             let (hq, near, far) = (lab.nodes[0], lab.nodes[1], lab.nodes[2])
             for node in lab.nodes { try node.addPod() }

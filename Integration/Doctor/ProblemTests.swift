@@ -46,7 +46,7 @@ extension Integration {
             let (near, far) = (try hq.addPod(), try shop.addPod())
             let subnet = try shop.subnetEnv().subnet
             let gateway = "\(try shop.subnetEnv().gateway)/24"
-            let cases: [(breakage: String, cure: String, problem: Problem)] = [
+            let cases: [(breakage: String, fix: String, problem: Problem)] = [
                 ("addr flush dev cni0", "addr add \(gateway) dev cni0", .containersCut),
                 ("route del \(subnet) dev cni0", "route add \(subnet) dev cni0", .containersCut),
                 ("route prepend \(subnet) dev lo", "route del \(subnet) dev lo", .containersCut),
@@ -54,7 +54,7 @@ extension Integration {
                 ("route add \(near.address) dev eth0", "route del \(near.address)", .overlapRoute),
                 ("route add \(far.address) via \(hq.address)", "route del \(far.address)", .hiddenSubnet),
             ]
-            for (breakage, cure, problem) in cases {
+            for (breakage, fix, problem) in cases {
                 try shop.namespace.ip(breakage)
                 #expect(try !near.ping(far, limit: 1).succeeded)
                 try await hq.expectProblems([problem], on: shop)
@@ -62,7 +62,7 @@ extension Integration {
                     let report = try shop.leasectl.run("doctor", "-o", "json")
                     #expect(report.output.contains("\"code\": \"\(problem.code)\""), "\(report)")
                 }
-                try shop.namespace.ip(cure)
+                try shop.namespace.ip(fix)
                 try await waitUntil("the pods reach each other", near.ping(far)) { $0.succeeded }
                 try await hq.expectProblems([], on: shop)
             }
@@ -89,18 +89,18 @@ extension Integration {
             let half = try hq.subnetEnv().subnet.description.replacing("/24", with: "/25")
             try shop.namespace.ip("route add \(half) dev eth0")
             #expect(try !near.ping(far, limit: 1).succeeded)
-            try await lab.administrator.cure("overlap-route", isAlone: true, on: shop)
+            try await lab.administrator.fix("overlap-route", isAlone: true, on: shop)
         }
 
         @Test(arguments: ["link set cni0 down", "-6 addr flush dev cni0 scope global"])
-        func `one cure gives a bridge its IPv6 address back`(breakage: String) async throws {
+        func `one fix gives a bridge its IPv6 address back`(breakage: String) async throws {
             let lab = try Lab(nodes: 2)
             let (hq, shop) = (lab.nodes[0], lab.nodes[1])
             try await lab.joinByToken(.vxlan, flags: ["--ipv6"])
             try await hq.pods[0].exchanges(with: shop.pods[0])
             try shop.namespace.ip(breakage)
             try await hq.expectProblems([.containersCut], on: shop)
-            try await lab.administrator.cure("containers-cut", of: "cni0", on: shop)
+            try await lab.administrator.fix("containers-cut", of: "cni0", on: shop)
             try await hq.pods[0].exchanges(with: shop.pods[0])
             try await hq.expectProblems([], on: shop)
         }
@@ -112,7 +112,7 @@ extension Integration {
             try shop.namespace.set("net/ipv4/conf/cni0/forwarding", to: "0")
             #expect(try !near.ping(far, limit: 1).succeeded)
             try await hq.expectProblems([.forwarding], on: shop)
-            try await lab.administrator.cure("ip-forward", of: "cni0", on: shop)
+            try await lab.administrator.fix("ip-forward", of: "cni0", on: shop)
         }
 
         @Test func `what containers are called fails nothing, but a file that cannot be read does`() async throws {
@@ -160,7 +160,7 @@ extension Integration {
         }
 
         @Test(arguments: [true, false])
-        func `a cure names the instance of the machine on which it runs`(isHubNamed: Bool) async throws {
+        func `a fix names the instance of the machine on which it runs`(isHubNamed: Bool) async throws {
             let lab = try Lab(nodes: 2)
             let (hub, shop) = (lab.nodes[0], lab.nodes[1])
             (isHubNamed ? hub : shop).options.extra = ["--instance", "shop"]
@@ -208,7 +208,7 @@ extension Integration {
         }
 
         @Test(arguments: ["input priority 0; ip saddr @banned drop", "output priority 0; ip daddr @banned reject"])
-        func `a set of this machine that bans a peer is named, and one cure ends the ban`(rule: String) async throws {
+        func `a set of this machine that bans a peer is named, and one fix ends the ban`(rule: String) async throws {
             let lab = try await Lab.cluster(nodes: 2)
             let (hq, shop) = (lab.nodes[0], lab.nodes[1])
             let (near, far) = (try hq.addPod(), try shop.addPod())

@@ -206,7 +206,7 @@ extension Integration {
         }
 
         @Test(.needs(.firewalls))
-        func `a cure for an early firewalld policy against UDP leaves its rule for TCP in force`() async throws {
+        func `a fix for an early firewalld policy against UDP leaves its rule for TCP in force`() async throws {
             let lab = try await Lab.cluster(nodes: 2) { $0.extra = ["--no-runtime-rules"] }
             let node = lab.nodes[0]
             let (pod, other) = (try node.addPod(), try lab.nodes[1].addPod())

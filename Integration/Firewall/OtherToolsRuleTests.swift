@@ -70,7 +70,7 @@ extension Integration {
             }
         }
 
-        @Test func `a cure stays right after the rules have changed, and changes nothing once its rule is gone`()
+        @Test func `a fix stays right after the rules have changed, and changes nothing once its rule is gone`()
             async throws
         {
             let lab = try await Lab.cluster(nodes: 2)

@@ -102,7 +102,7 @@ extension Integration {
             #expect(try !node.namespace.run("iptables-\(variant)-save").output.contains("felt-"))
         }
 
-        @Test func `a cure leaves the owner's narrower rules in force`() async throws {
+        @Test func `a fix leaves the owner's narrower rules in force`() async throws {
             // Otherwise feltd would accept the packets.
             let lab = try await Lab.cluster(nodes: 2) { $0.extra = ["--no-runtime-rules"] }
             let node = lab.nodes[0]
@@ -127,14 +127,14 @@ extension Integration {
             }
             for (wall, undo) in walls {
                 try node.namespace.run("sh", "-euc", wall)
-                try await lab.administrator.cure("forward-drop")
+                try await lab.administrator.fix("forward-drop")
                 #expect(try await Mailbox.deliver(letters, to: boxes, awaiting: ["out"]) == ["out"], "\(wall)")
                 try node.namespace.run("sh", "-euc", undo)
             }
             #expect(try await Mailbox.deliver(letters, to: boxes, awaiting: ["in", "out"]) == ["in", "out"])
         }
 
-        @Test func `a cure for a rule against UDP leaves later rules for TCP in force`() async throws {
+        @Test func `a fix for a rule against UDP leaves later rules for TCP in force`() async throws {
             let lab = try await Lab.cluster(nodes: 2)
             let node = lab.nodes[0]
             let (pod, other) = (try node.addPod(), try lab.nodes[1].addPod())
@@ -170,11 +170,11 @@ extension Integration {
             }
             #expect(try !other.ping(pod, limit: 1).succeeded)
             try lab.administrator.find("forward-drop", of: "ip filter MINE", saying: ["flannel.1"], isAlone: true)
-            try await lab.administrator.cure("forward-drop")
+            try await lab.administrator.fix("forward-drop")
 
             try node.namespace.run("sh", "-euc", "iptables -F MINE; iptables -A MINE -i flannel.1 -p tcp -j DROP")
             try await node.waitForRest()
-            try await lab.administrator.cure("forward-drop", of: "ip filter MINE", saying: ["tcp"], isAlone: true)
+            try await lab.administrator.fix("forward-drop", of: "ip filter MINE", saying: ["tcp"], isAlone: true)
         }
     }
 }

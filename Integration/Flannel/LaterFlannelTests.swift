@@ -63,8 +63,8 @@ extension Integration {
 
             // The checks by packets need Felt's leases.
             lab.nodes[1].subnetFile = "\(lab.nodes[1].runFolder)/subnet.env"
-            try await lab.administrator.cure("flannel-file") { _, _ in node.subnetFile = "\(node.runFolder)/lease.env" }
-            try await lab.administrator.cure("flannel-device", of: "flannel.1")
+            try await lab.administrator.fix("flannel-file") { _, _ in node.subnetFile = "\(node.runFolder)/lease.env" }
+            try await lab.administrator.fix("flannel-device", of: "flannel.1")
         }
 
         @Test func `a flannel of the same network is reported, and Felt keeps its paths`() async throws {
@@ -74,7 +74,7 @@ extension Integration {
             let free = (1...4).filter { number in !held.contains { "\($0.subnet)" == "10.244.\(number).0/24" } }
             try await installFlannel(in: lab, network: "10.244", subnets: free)
             try await waitUntil("the subnet files are Felt's", lab.nodes.map { try $0.subnetEnv() }) { $0 == held }
-            try await lab.administrator.cure("flannel-network")
+            try await lab.administrator.fix("flannel-network")
         }
     }
 }

@@ -57,7 +57,7 @@ extension Integration {
             let address = try shop.addDevice("printer", ShopLAN.printer, "tcp/9100,udp/\(Mailbox.port)")
             try await pod.expectAnswer(lan.answer, from: address)
             try lan.hosts.ip("addr flush dev eth0")
-            try await lab.administrator.cure("device-silent", of: "printer", on: shop) { _, _ in
+            try await lab.administrator.fix("device-silent", of: "printer", on: shop) { _, _ in
                 try lan.hosts.ip("addr add \(ShopLAN.printer)/24 dev eth0")
             }
 
@@ -73,7 +73,7 @@ extension Integration {
             try shop.namespace.ip(
                 "route replace default via 192.168.50.254", "link set lan0 down", "link set lan0 name lan1",
                 "addr add \(ShopLAN.machine)/24 dev lan1", "link set lan1 up")
-            try await lab.administrator.cure("device-moved", of: "printer", on: shop)
+            try await lab.administrator.fix("device-moved", of: "printer", on: shop)
             try await pod.expectAnswer(lan.answer, from: address)
             #expect(try pod.call(address, 80) == [])
 
@@ -81,7 +81,7 @@ extension Integration {
             try shop.namespace.set("net/ipv4/ip_forward", to: "1")
             try shop.namespace.set("net/ipv4/conf/lan1/forwarding", to: "0")
             #expect(try pod.call(address, 9_100) == [])
-            try await lab.administrator.cure("device-unforwarded", of: "lan1", on: shop)
+            try await lab.administrator.fix("device-unforwarded", of: "lan1", on: shop)
             try await pod.expectAnswer(lan.answer, from: address)
         }
 
@@ -106,7 +106,7 @@ extension Integration {
             #expect(try pod.call(printer, 9_100) == [])
             let findings = try shop.doctor().findings.filter { $0.id == "device-blocked" }
             #expect(findings.map(\.subject) == ["printer", "till"])
-            try await lab.administrator.cure("device-blocked", of: "printer", on: shop)
+            try await lab.administrator.fix("device-blocked", of: "printer", on: shop)
             for device in [printer, till] { try await pod.expectAnswer(lan.answer, from: device) }
             #expect(try pod.call(printer, 80) == [])
             #expect(try shop.pods[0].namespace.call(ShopLAN.printer, 80) == [])
@@ -180,7 +180,7 @@ extension Integration {
                 try await shop.restart()
             }
 
-            try await lab.administrator.cure("guest-suspended", of: "printer", on: shop)
+            try await lab.administrator.fix("guest-suspended", of: "printer", on: shop)
             try await shop.restart()
             try await pod.expectAnswer(lan.answer, from: printer)
             #expect(try pod.call(till, 9_100) == [])
@@ -300,7 +300,7 @@ extension Integration {
                 #expect(try shop.leasectl.run("device").status == .exited(5))
                 #expect(try readText(shop.subnetFile).hasSuffix("FELT_GUESTS=10.244.1.56/29\n"))
             }
-            try await lab.administrator.cure("guests-unserved", saying: ["guests"]) { _, _ in
+            try await lab.administrator.fix("guests-unserved", saying: ["guests"]) { _, _ in
                 try writeText(whole, to: path)
                 try await shop.restart()
             }

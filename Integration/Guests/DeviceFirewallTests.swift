@@ -41,7 +41,7 @@ extension Integration {
             try await waitUntil("doctor is content", shop.faults()) { $0.isEmpty }
             try shop.namespace.shell("iptables -t mangle -A FORWARD -i lan0 -j DROP")
             #expect(try !shop.pods[0].ping(address, limit: 1).succeeded)
-            try await lab.administrator.cure("device-blocked", of: "controller", on: shop)
+            try await lab.administrator.fix("device-blocked", of: "controller", on: shop)
         }
 
         @Test func `a device behind a router has not moved while its packets still take that router`() async throws {

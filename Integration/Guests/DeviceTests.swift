@@ -134,7 +134,7 @@ extension Integration {
             let late = try shop.addPod().namespace
             try late.ip("addr flush dev eth0", "addr add 10.244.2.226/24 dev eth0", "route add default via 10.244.2.1")
             #expect(try shop.faults() == ["guest-address-taken"])
-            try await lab.administrator.cure("guest-address-taken", of: "printer", on: shop) { fix, _ in
+            try await lab.administrator.fix("guest-address-taken", of: "printer", on: shop) { fix, _ in
                 #expect(fix.contains("10.244.2.224/27"))
                 try late.ip(
                     "addr flush dev eth0", "addr add 10.244.2.3/24 dev eth0", "route add default via 10.244.2.1")

@@ -97,7 +97,7 @@ struct WireGuardClientTests {
         try await shop.expectNames("kept")
         try await hq.restore()
         try await waitUntil("both are suspended", hq.leasectl.run("status").output) { $0.contains("suspended") }
-        try await lab.administrator.cure("guest-suspended", of: "kept")
+        try await lab.administrator.fix("guest-suspended", of: "kept")
         try await kept.space.expectAnswer([kept.address], from: pod, 7_000)
         #expect(try stolen.space.call(pod, 7_000) == [], "\(server.log)")
         #expect(try hq.namespace.run("wg", "show", "felt-clients", "peers").lines.count == 1)
@@ -135,7 +135,7 @@ struct WireGuardClientTests {
         #expect(try hq.leasectl.run("reserve", "self", subnet).status == .exited(5))
         try hq.leasectl.must("reserve", "self", subnet, "--force", "--wait")
         #expect(try hq.leasectl.run("status").output.contains("need a new configuration"))
-        try await lab.administrator.cure("client-outdated", of: "laptop") { _, output in
+        try await lab.administrator.fix("client-outdated", of: "laptop") { _, output in
             #expect(output.contains("Address = \(subnet.replacing(".0/24", with: ".224/32"))"))
         }
         try hq.stop()

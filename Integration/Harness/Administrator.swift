@@ -50,7 +50,7 @@ final class Administrator {
     /// - Parameters:
     ///   - packets: what packets must show afterwards.
     ///   - byHand: does what the remedy's comment says. It gets the remedy and the output of its commands.
-    func cure(
+    func fix(
         _ id: String, of subject: String? = nil, saying words: [String] = [], isAlone: Bool = false,
         on node: Node? = nil, packets: PacketCheck = PacketCheck(),
         byHand: (_ fix: String, _ output: String) async throws -> Void = { _, _ in }

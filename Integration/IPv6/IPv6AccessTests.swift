@@ -94,7 +94,7 @@ extension Integration {
 
             node.options.extra = ["--ipv6"]
             try await node.restart()
-            try await runtime.cure("ipv6-bridge")
+            try await runtime.fix("ipv6-bridge")
             if kind == .lxd { try runtime.restartContainer("web") }
             let show = {
                 try runtime.run(in: "web", ["ip", "-6", "-br", "addr", "show", "scope", "global", "-tentative"]).output

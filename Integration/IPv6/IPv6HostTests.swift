@@ -108,9 +108,9 @@ extension Integration {
             #expect(try node.doctor().ids == ["ipv6-unusable"])
             // The remedy's comment asks for this first.
             try node.namespace.set("net/ipv6/conf/eth0/disable_ipv6", to: "0")
-            try await lab.administrator.cure("ipv6-unusable", on: node)
+            try await lab.administrator.fix("ipv6-unusable", on: node)
             var address: String?
-            try await lab.administrator.cure("ipv6-bridge", of: "cni0", on: node) { fix, _ in
+            try await lab.administrator.fix("ipv6-bridge", of: "cni0", on: node) { fix, _ in
                 #expect(fix.hasPrefix("# restart its containers"))
                 address = try node.giveIPv6(to: node.pods[0].namespace)
             }
@@ -143,12 +143,12 @@ extension Integration {
                 ("ip6 raw PREROUTING", "ip6tables -t raw -A PREROUTING -d \(try #require(node.pods[0].ipv6)) -j DROP"),
             ] {
                 try node.namespace.run("sh", "-c", rule)
-                try await lab.administrator.cure("ipv6-forward-drop", saying: [chain], isAlone: true)
+                try await lab.administrator.fix("ipv6-forward-drop", saying: [chain], isAlone: true)
                 try await node.pods[0].exchanges(with: peer.pods[0])
             }
             let firewall = try NetworkFirewall(in: lab, dropping: "ip6 saddr fd00::/8")
             try await lab.administrator.search("ipv6-lost", on: peer)
-            try await lab.administrator.cure("ipv6-lost", isAlone: true) { fix, _ in try firewall.open(as: fix) }
+            try await lab.administrator.fix("ipv6-lost", isAlone: true) { fix, _ in try firewall.open(as: fix) }
             try await node.pods[0].exchanges(with: peer.pods[0])
         }
     }
@@ -163,7 +163,7 @@ extension Integration {
             }
             protect(forwarding)
             try await lab.joinByToken(.vxlan, flags: ["--ipv6"])
-            try await lab.administrator.cure("ipv6-forward") { _, log in
+            try await lab.administrator.fix("ipv6-forward") { _, log in
                 let setting = try #require(log.firstMatch(of: /cannot set (\S+) to (\d)/), "\(log)")
                 try node.namespace.run("sysctl", "-w", "\(setting.1)=\(setting.2)")
             }
@@ -177,7 +177,7 @@ extension Integration {
             try await node.restart()
             try node.namespace.set("net/ipv6/conf/eth0/accept_ra", to: "1")
             try node.namespace.ip("-6 route flush default")
-            try await lab.administrator.cure("ipv6-accept-ra", of: "eth0")
+            try await lab.administrator.fix("ipv6-accept-ra", of: "eth0")
             try await node.namespace.reaches("2001:db8:99::1")
         }
     }

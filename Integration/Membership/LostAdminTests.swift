@@ -265,8 +265,8 @@ extension Lab {
         let own: Set = ["\(admin.namespace)"]
         #expect(try await Mailbox.deliver(letters, to: [box], awaiting: own) == own, "the old roster opens nothing")
         _ = consume box
-        let cure = try administrator.find("access-refused").fix
-        #expect(cure.contains("leasectl access recover -"))
+        let fix = try administrator.find("access-refused").fix
+        #expect(fix.contains("leasectl access recover -"))
         let recovery = try Situation.lostWithBackup.recover(on: admin, code: code)
         #expect(recovery.output.contains("`allow all all` is removed"), "\(recovery)")
         try await expectMail(to: admin, from: [member, removed, newer], arrives: [member, newer])

@@ -192,7 +192,7 @@ extension Integration {
             try await [member, stolen].bringUp()
             #expect(try stolen.leasectl.members().count == 1 && member.leasectl.members().count == 3)
             try await waitUntil("doctor says what it waits for", member.doctor().ids) { $0.contains("access-waiting") }
-            try await lab.administrator.cure("access-waiting", on: member, packets: .among([admin, member])) { _, _ in
+            try await lab.administrator.fix("access-waiting", on: member, packets: .among([admin, member])) { _, _ in
                 try lab.heal()
             }
             try await lab.waitRoster([admin, member])

@@ -23,7 +23,7 @@ extension Integration {
             let removed = lab.nodes[3]
             for node in [witness, late, removed] { try node.addPod() }
             try await lab.expectMail(to: witness, from: [late, removed], arrives: [late, removed])
-            try await lab.administrator.cure("removal-undone", of: "n4", on: witness, packets: .among([late, witness]))
+            try await lab.administrator.fix("removal-undone", of: "n4", on: witness, packets: .among([late, witness]))
             try await lab.expectMail(to: witness, from: [late, removed], arrives: [late])
         }
 
@@ -36,7 +36,7 @@ extension Integration {
             try await waitUntil("doctor knows", admin.doctor().ids) {
                 $0.contains("access-split") && !$0.contains("gossip-blocked")
             }
-            try await lab.administrator.cure("access-split") { _, invitation in
+            try await lab.administrator.fix("access-split") { _, invitation in
                 other.options.join = [String(try #require(invitation.firstMatch(of: /echo (\S+)/)).1)]
                 try await other.restart()
                 try await lab.waitRoster()

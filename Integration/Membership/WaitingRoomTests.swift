@@ -52,7 +52,7 @@ extension Integration {
 
             let report = try admin.doctor()
             #expect(report.findings.filter { $0.subject == "n3" }.isEmpty, "no firewall is to blame")
-            try await lab.administrator.cure("machine-waiting", packets: .among([]))
+            try await lab.administrator.fix("machine-waiting", packets: .among([]))
             try await lab.expectMail(to: admin, from: [member, shop], arrives: [member, shop])
             try await lab.expectMail(to: shop, from: [admin, member], arrives: [member])
             #expect(try shop.leasectl.status().lease == former.lease)
@@ -86,7 +86,7 @@ extension Integration {
             try await lab.administrator.carryOut(approval)
             try await shop.waitReady()
 
-            try await lab.administrator.cure("clone-name", of: "n2") { fix, _ in
+            try await lab.administrator.fix("clone-name", of: "n2") { fix, _ in
                 #expect(fix.hasPrefix("leasectl node remove \(old)"))
             }
             try await waitUntil("all is well", admin.leasectl.run("status", "--all", "--strict")) { $0.succeeded }

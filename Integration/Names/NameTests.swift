@@ -178,7 +178,7 @@ extension Integration {
             }
             #expect(far.log.contains("line 2"))
             #expect(try near.leasectl.must("status").output.contains("in felt.internal, 300 on this machine"))
-            try await lab.administrator.cure("names-skipped", on: far) { _, _ in
+            try await lab.administrator.fix("names-skipped", on: far) { _, _ in
                 try far.namespace.shell("cd \(far.runFolder)/names.d; rm pipe huge script3")
                 try far.publish("db")
             }
@@ -209,7 +209,7 @@ extension Integration {
             func expectResolved() async throws {
                 try await resolvers.expect("db.felt.internal", [db], in: node.namespace)
             }
-            try await administrator.cure("names-no-dnsmasq") { _, _ in
+            try await administrator.fix("names-no-dnsmasq") { _, _ in
                 #expect(administrator.calls == ["apt-get install dnsmasq-base"])
                 unlink("\(lab.folder)/dnsmasq")
             }
@@ -217,24 +217,24 @@ extension Integration {
 
             try administrator.services["n1 felt-dns"]?.stop()
             try await expectFindings("names-unanswered")
-            try await administrator.cure("names-unanswered")
+            try await administrator.fix("names-unanswered")
             try await expectResolved()
 
             try node.namespace.ip("route add unreachable 192.0.2.53")
             try writeText("nameserver 192.0.2.53\n", to: "\(node.folder)/root/etc/resolv.conf", mode: 0o644)
-            try await administrator.cure("names-no-nameserver")
+            try await administrator.fix("names-no-nameserver")
             try await expectFindings()
 
             try node.namespace.run(
                 "nft", "table ip other { chain i { type filter hook input priority 0; ct status dnat drop; }; }")
             try node.publish("web")
             try await expectFindings("names-label-shared", "names-not-diverted")
-            try await administrator.cure("names-not-diverted") { fix, rules in
+            try await administrator.fix("names-not-diverted") { fix, rules in
                 #expect(rules.contains("ct status dnat drop"))
                 try node.namespace.run("nft", "insert rule ip other i \(fix.commandInComment)")
             }
             try await expectResolved()
-            try await administrator.cure("names-label-shared", of: "shop") { _, _ in
+            try await administrator.fix("names-label-shared", of: "shop") { _, _ in
                 peer.calledName = "store.site2"
                 try await peer.restart()
             }

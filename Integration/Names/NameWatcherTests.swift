@@ -210,7 +210,7 @@ extension Integration {
             unlink("\(node.runFolder)/names.d/cni")
             #expect(try node.doctor().finding("names-watcher-down") == nil)
             try writeText(published, to: "\(node.runFolder)/names.d/cni", mode: 0o644)
-            try await lab.administrator.cure("names-watcher-down", of: "cni")
+            try await lab.administrator.fix("names-watcher-down", of: "cni")
             try await node.expectNames("web")
         }
     }

@@ -48,12 +48,12 @@ import Testing
         hub.options.extra = ["--no-relay"]
         office.options.extra = ["--no-relay", "--wireguard-port", "51820"]
         try await lab.nodes.bringUp()
-        try await lab.administrator.cure("metered-without-contact", saying: ["no member"], on: shop) { fix, _ in
+        try await lab.administrator.fix("metered-without-contact", saying: ["no member"], on: shop) { fix, _ in
             #expect(fix.contains("--no-relay"))
             hub.options.extra = []
             try await hub.restart()
         }
-        try await lab.administrator.cure("metered-peer-busy", of: office.name, on: shop) { fix, _ in
+        try await lab.administrator.fix("metered-peer-busy", of: office.name, on: shop) { fix, _ in
             #expect(fix.contains("--wireguard-port"))
             office.options.extra = []
             try await office.restart()

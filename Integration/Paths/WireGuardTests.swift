@@ -150,11 +150,11 @@ import Testing
         try await waitUntil("doctor names the peer", lab.nodes[0].doctor()) {
             $0.finding("wireguard-silent")?.subject == "n2"
         }
-        try await lab.administrator.cure("wireguard-silent", of: "n2")
+        try await lab.administrator.fix("wireguard-silent", of: "n2")
         try await waitEncrypted(lab.nodes)
     }
 
-    @Test func `doctor's remedies cure a blocked port and a missing device`() async throws {
+    @Test func `doctor's remedies fix a blocked port and a missing device`() async throws {
         let lab = try await cluster(nodes: 2, port: 51_820)
         let other = lab.nodes[1]
         try other.namespace.run(
@@ -163,12 +163,12 @@ import Testing
             add table inet lan; add chain inet lan incoming { type filter hook input priority 0; }
             add rule inet lan incoming udp dport 51820 drop
             """)
-        try await lab.administrator.cure("wireguard-blocked", of: "n2", saying: ["51820"])
+        try await lab.administrator.fix("wireguard-blocked", of: "n2", saying: ["51820"])
         try other.stop(SIGKILL)
         try other.namespace.ip("link del \(Self.device)")
         // By default the kernel says only once a second that a port is closed, and gossip asks for it, too.
         try other.namespace.set("net/ipv4/icmp_ratelimit", to: "0")
-        try await lab.administrator.cure("wireguard-closed", of: "n2")
+        try await lab.administrator.fix("wireguard-closed", of: "n2")
     }
 
     @Test func `doctor's search for a port that the network drops ends at the second machine`() async throws {
@@ -176,7 +176,7 @@ import Testing
         let firewall = try NetworkFirewall(in: lab, dropping: "udp dport 51820")
         let advice = try await lab.administrator.search("wireguard-blocked", on: lab.nodes[1])
         #expect(advice.map { $0.contains("neither machine drops the packets: open UDP port 51820") } == [true])
-        try await lab.administrator.cure("wireguard-blocked") { fix, _ in try firewall.open(as: fix) }
+        try await lab.administrator.fix("wireguard-blocked") { fix, _ in try firewall.open(as: fix) }
     }
 
     @Test func `doctor's remedy connects a VXLAN machine behind NAT`() async throws {
@@ -185,7 +185,7 @@ import Testing
         try lab.putBehindNAT(lab.nodes[1])
         try await lab.nodes.bringUp()
         try await waitUntil("doctor sees the router", lab.nodes[0].doctor()) { $0.finding("path-nat") != nil }
-        try await lab.administrator.cure("path-nat") { fix, _ in
+        try await lab.administrator.fix("path-nat") { fix, _ in
             #expect(fix.contains("on all machines"))
             try await lab.administrator.carryOut(fix, on: lab.nodes[1])
         }

@@ -44,7 +44,7 @@ struct FormerReleaseTests {
         try await lab.nodes.bringUp()
         for node in lab.nodes { _ = try node.addPod() }
         try await waitUntil("every pod reaches every other", lab.pingMatrix()) { $0.isEmpty }
-        try await lab.administrator.cure("metered-earlier-release", of: old.name, on: shop) { _, _ in
+        try await lab.administrator.fix("metered-earlier-release", of: old.name, on: shop) { _, _ in
             old.program = nil
             try await old.restart()
         }
@@ -148,10 +148,10 @@ struct FormerReleaseTests {
             shop.program = nil
             try await shop.restart()
         }
-        try await administrator.cure("recovery-unprepared", saying: ["too old"]) { fix, _ in
+        try await administrator.fix("recovery-unprepared", saying: ["too old"]) { fix, _ in
             try await install(on: shops[0], by: fix)
         }
-        try await administrator.cure("versions-differ") { fix, _ in try await install(on: shops[1], by: fix) }
+        try await administrator.fix("versions-differ") { fix, _ in try await install(on: shops[1], by: fix) }
     }
 
     /// The former release on n1 founds the cluster. The new one on n2 joins with n1's token, and the former one on n3

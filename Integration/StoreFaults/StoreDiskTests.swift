@@ -107,7 +107,7 @@ extension Integration {
             try await waitUntil("doctor names the disk", victim.doctor(["--timeout", "5"])) {
                 $0.finding("store-slow") != nil
             }
-            try await lab.administrator.cure("store-slow") { _, _ in
+            try await lab.administrator.fix("store-slow") { _, _ in
                 try victim.leasectl.must("status")
                 unlink("\(victim.folder)/stall")
             }

@@ -45,7 +45,7 @@ extension Integration {
         }
 
         @Test(arguments: [5, 200], [(1_280, 720), (390, 800)])
-        func `the first screen has the verdict, the fault with its cure, and a broken machine`(
+        func `the first screen has the verdict, the fault with its fix, and a broken machine`(
             size: Int, screen: (width: Int, height: Int)
         ) async throws {
             var cluster = FakeCluster(size: size)

@@ -129,7 +129,7 @@ tests:
           - exp_labels: {severity: critical, job: felt, instance: hq, peer: shop2}
             exp_annotations:
               summary: "hq has no path to the containers of shop2"
-              description: "`leasectl status --all` names the cause and the cure."
+              description: "`leasectl status --all` names the cause and the fix."
 
   - interval: 1m
     input_series:

@@ -67,7 +67,7 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "{{ $labels.instance }} has no path to the containers of {{ $labels.peer }}"
-          description: "`leasectl status --all` names the cause and the cure."
+          description: "`leasectl status --all` names the cause and the fix."
 
       # A machine that is cut off considers all others down, so at least half of the scraped machines must agree.
       - alert: FeltMachineDown

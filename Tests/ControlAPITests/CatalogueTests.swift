@@ -75,9 +75,9 @@ import Testing
 
     private func row(_ problem: Problem) -> String {
         let shell = OperatorShell()
-        let cure = [problem.cure.command.map { "`\($0.text(for: shell))`" }, problem.cure.note?.text(for: shell)]
+        let fix = [problem.fix.command.map { "`\($0.text(for: shell))`" }, problem.fix.note?.text(for: shell)]
         let id = problem.hasCheck ? problem.findingID : problem.code
-        let cells = ["`\(id)`", problem.text, cure.compactMap(\.self).joined(separator: "; "), visibility(problem, id)]
+        let cells = ["`\(id)`", problem.text, fix.compactMap(\.self).joined(separator: "; "), visibility(problem, id)]
         return "| \(cells.joined(separator: " | ")) |"
     }
 

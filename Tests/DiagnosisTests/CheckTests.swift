@@ -28,7 +28,7 @@ import Testing
         #expect(Self.ids { _ in }.isEmpty)
     }
 
-    @Test func `a routing rule that takes the packets to all peers has one cure`() {
+    @Test func `a routing rule that takes the packets to all peers has one fix`() {
         var path = PathInfo(.missing, cause: .diverted)
         path.fault = true
         path.cure = .run("ip rule add pref 1 to 10.244.0.0/16 lookup main")

@@ -47,7 +47,7 @@ import Testing
         #expect(TracedDrop.all(in: "trace id 1 ip filter FORWARD policy drop\nnonsense\n\ntrace id").isEmpty)
     }
 
-    @Test func `a cure goes as late in its chain as it can`() {
+    @Test func `a fix goes as late in its chain as it can`() {
         let rules = ChainListing.nftRules(
             in: """
                 table inet mine {
@@ -84,7 +84,7 @@ import Testing
     ]
 
     @Test(arguments: protocols)
-    func `a cure names a protocol if the rule drops no other`(rule: String, transport: String?) {
+    func `a fix names a protocol if the rule drops no other`(rule: String, transport: String?) {
         let isLegacy = rule.contains("-j ")
         let drop = FirewallDrop(traffic: .toContainers, chain: "ip filter FORWARD", rule: rule, isLegacy: isLegacy)
         #expect(drop.transport == transport)

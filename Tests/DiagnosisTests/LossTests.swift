@@ -113,7 +113,7 @@ import Testing
     }
 
     @Test(arguments: [nil, "oifname cni0 drop", "iifname flannel.1 drop"])
-    func `a cure also opens the ways that doctor has not tested`(rule: String?) throws {
+    func `a fix also opens the ways that doctor has not tested`(rule: String?) throws {
         var facts = Facts()
         facts.network = try IPv4Block(parsing: "10.244.0.0/16")
         facts.drops = [.init(traffic: .toContainers, chain: "inet mine forward", rule: rule, output: "cni0")]

@@ -170,9 +170,9 @@ import Testing
         var report = PingResults(node: "beta", nodeID: "2", address: router, liveness: .alive, gossipAddress: router)
         report.isIndirect = true
         (facts.members, facts.paths) = ([member], [report])
-        #expect(Cure.run("true").on(facts.login(to: report)).text(for: facts.shell) == "# on beta: true")
+        #expect(Fix.run("true").on(facts.login(to: report)).text(for: facts.shell) == "# on beta: true")
         facts.members[0].sshAddress = "10.244.2.0"
-        #expect(Cure.run("true").on(facts.login(to: report)).text(for: facts.shell) == "ssh 10.244.2.0 true")
+        #expect(Fix.run("true").on(facts.login(to: report)).text(for: facts.shell) == "ssh 10.244.2.0 true")
         facts.suspect = try AnyIPAddress(parsing: "10.244.2.0")
         #expect(facts.suspectAddress == router)
     }

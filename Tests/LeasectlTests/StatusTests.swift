@@ -31,7 +31,7 @@ import Testing
         #expect(try run("-o", "wide").output.contains("/var/lib/felt/felt.db, 17 writes"))
     }
 
-    @Test func `each problem has its details, and its cure or the command that finds it`() throws {
+    @Test func `each problem has its details, and its fix or the command that finds it`() throws {
         let run = try run {
             $0.store.problem = "the disk is full"
             $0.codes = [.store, .departed]
@@ -46,7 +46,7 @@ import Testing
         #expect(run.status == 5)
     }
 
-    @Test func `a missing path has the cure that feltd names`() throws {
+    @Test func `a missing path has the fix that feltd names`() throws {
         var cluster = FakeCluster(size: 3)
         cluster.blocked = [[0, 2]]
         #expect(

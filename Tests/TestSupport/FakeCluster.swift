@@ -135,7 +135,7 @@ package struct FakeCluster: Sendable {
         let message = "VXLAN packets (UDP port 8472) do not arrive at \(name(closed))"
         var path = PathInfo(.missing, cause: .blocked, message: message)
         path.fault = true
-        path.cure = Cure.doctor.on(Cure.Peer(node: name(closed), host: "\(address(closed))"))
+        path.cure = Fix.doctor.on(Fix.Peer(node: name(closed), host: "\(address(closed))"))
         path.fix = path.cure?.text(for: OperatorShell())
         return path
     }

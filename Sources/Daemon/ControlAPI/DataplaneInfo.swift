@@ -237,11 +237,11 @@ package struct DataplaneInfo: Codable, Hashable, Sendable {
             problem: peer == nil
                 ? "the device knows no peer with \(owner.subnet)"
                 : isUnanswered ? "\(owner.node) does not answer" : nil,
-            cure: peer == nil ? .doctor : .byHand("open the UDP port on \(owner.node)'s firewall"))
+            fix: peer == nil ? .doctor : .byHand("open the UDP port on \(owner.node)'s firewall"))
     }
 
     /// The step of a trace to a subnet that gets no route.
-    package func skippedStep(to owner: LeaseInfo, actual: String?, cure: Cure? = nil) -> TraceStep {
+    package func skippedStep(to owner: LeaseInfo, actual: String?, fix: Fix? = nil) -> TraceStep {
         if path(to: AnyIPBlock(owner.subnet)) != nil {
             let reason =
                 ipv6Network == nil
@@ -249,14 +249,14 @@ package struct DataplaneInfo: Codable, Hashable, Sendable {
             return TraceStep(
                 "route", expected: "none: \(reason)", actual: actual,
                 problem: "this node reaches \(owner.node) only over IPv4: \(reason)",
-                cure: ipv6Network == nil ? .run("\(.up) --ipv6") : cure)
+                fix: ipv6Network == nil ? .run("\(.up) --ipv6") : fix)
         }
         let reason =
             skipped.first { $0.subnet == owner.subnet }?.reason
             ?? (backend == .alloc ? "the backend is alloc, which changes no route" : "its entries are not wanted yet")
         return TraceStep(
             "route", expected: "none: \(reason)", actual: actual,
-            problem: "this node installs no route to \(owner.node): \(reason)", cure: cure)
+            problem: "this node installs no route to \(owner.node): \(reason)", fix: fix)
     }
 }
 
@@ -315,24 +315,24 @@ package struct TraceStep: Codable, Hashable, Sendable {
     package var problem: String?
     /// `cure` as a line for the operator's shell.
     package private(set) var remedy: String?
-    private var cure: Cure?
+    private var cure: Fix?
 
     private enum CodingKeys: CodingKey {
         case name, expected, actual, ok, problem, remedy
     }
 
     package init(
-        _ name: String, expected: String, actual: String?, problem: String? = nil, cure: Cure? = nil
+        _ name: String, expected: String, actual: String?, problem: String? = nil, fix: Fix? = nil
     ) {
         (self.name, self.expected) = (name, expected)
         self.actual = actual
         ok = problem == nil
         self.problem = problem
-        self.cure = problem == nil ? nil : cure
-        wordCure(for: OperatorShell())
+        self.cure = problem == nil ? nil : fix
+        wordFix(for: OperatorShell())
     }
 
-    package mutating func wordCure(for shell: OperatorShell) { remedy = cure?.text(for: shell) }
+    package mutating func wordFix(for shell: OperatorShell) { remedy = cure?.text(for: shell) }
 
     /// The name as headings show it.
     package var heading: String {

@@ -1,7 +1,7 @@
 package import Addressing
 
 extension Instance {
-    /// Adds this instance to the commands in a message, which follow a backquote or a colon. A `Cure` does not need it.
+    /// Adds this instance to the commands in a message, which follow a backquote or a colon. A `Fix` does not need it.
     package func qualified(sentence: String) -> String {
         guard let name, !sentence.contains("--instance") else { return sentence }
         return ["`", ": "].reduce(sentence) {

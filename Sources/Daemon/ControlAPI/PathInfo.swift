@@ -80,7 +80,7 @@ package struct PathInfo: Codable, Hashable, Sendable {
     /// `cure` as root would paste it on the answering machine.
     package var fix: String?
     /// Nil from an older daemon.
-    package var cure: Cure?
+    package var cure: Fix?
 
     package init(_ kind: Kind, cause: Cause? = nil, message: String? = nil) {
         (self.kind, self.cause, self.message) = (kind, cause, message)
@@ -89,7 +89,7 @@ package struct PathInfo: Codable, Hashable, Sendable {
     package var isProven: Bool { [.lan, .direct, .relayed].contains(kind) }
 
     /// An older daemon gives only a line of text, which cannot be adapted to the operator's shell.
-    package var anyCure: Cure? { cure ?? fix.map { .run("\($0)", needsRoot: false) } }
+    package var anyFix: Fix? { cure ?? fix.map { .run("\($0)", needsRoot: false) } }
 
     /// LAN, direct, via NODE, idle, unproven or none.
     package var words: String { kind == .relayed ? "via \(via ?? "a relay")" : kind.words }

@@ -48,14 +48,14 @@ package struct Inspector {
                 "route", expected: "outside \(network ?? AnyIPBlock(wanted.network)): as this machine routes it",
                 actual: actual,
                 problem: found == nil ? "this machine has no route to \(address)" : nil,
-                cure: .byHand("add one, such as a default route"))
+                fix: .byHand("add one, such as a default route"))
             return TraceInfo(address, kind: "outside", steps: [step])
         }
         guard let owner = leases.first(where: { $0.contains(address) }), let subnet = owner.block(in: address.family)
         else {
             let step = TraceStep(
                 "route", expected: "no node holds a subnet with \(address)", actual: actual,
-                problem: "nobody holds \(address)", cure: .run("\(.leasectl) list", note: "shows who holds what"))
+                problem: "nobody holds \(address)", fix: .run("\(.leasectl) list", note: "shows who holds what"))
             return TraceInfo(address, kind: "unowned", steps: [step])
         }
         if owner.isSelf { return TraceInfo(address, kind: "own", owner: owner, steps: [localStep(found, subnet)]) }
@@ -77,16 +77,16 @@ package struct Inspector {
             "route", expected: "\(subnet) on a device of this machine, without a gateway",
             actual: found.map(kernel.text),
             problem: isLocal ? nil : "no device of this machine carries \(subnet)",
-            cure: .byHand("start a container: its runtime makes the bridge with \(subnet)'s first address"))
+            fix: .byHand("start a container: its runtime makes the bridge with \(subnet)'s first address"))
     }
 
     private func peerSteps(
         to address: AnyIPAddress, _ found: Route?, _ subnet: AnyIPBlock, _ owner: LeaseInfo
     ) throws(NetlinkError) -> [TraceStep] {
         guard let (route, tunnel) = wanted.path(to: subnet) else {
-            let cure = Cure.run(
+            let fix = Fix.run(
                 "\(.leasectl) status", note: "the backends, networks and addresses of both machines must fit")
-            return [wanted.skippedStep(to: owner, actual: found.map(kernel.text), cure: cure)]
+            return [wanted.skippedStep(to: owner, actual: found.map(kernel.text), fix: fix)]
         }
         let device = try link(route.device)
         var steps = [try routeStep(found, route, device)]
@@ -121,7 +121,7 @@ package struct Inspector {
                 "neighbour", expected: "\(gateway) answers \(question) on \(wanted.underlay.name)",
                 actual: found?.text ?? "not asked yet",
                 problem: isFailed ? "\(gateway) does not answer \(question)" : nil,
-                cure: .byHand("see that the machine is up and on this link"))
+                fix: .byHand("see that the machine is up and on this link"))
         case .neighbour:
             return entryStep(
                 "neighbour", expected: expected?.text, actual: try neighbour()?.text,
@@ -146,7 +146,7 @@ package struct Inspector {
         else { return nil }
         return TraceStep(
             "route", expected: wanted.text(route), actual: "\(address) via \(gateway)",
-            problem: "an ICMP redirect sends the packets to \(gateway)", cure: .run("ip route flush cache"))
+            problem: "an ICMP redirect sends the packets to \(gateway)", fix: .run("ip route flush cache"))
     }
 
     private func routeStep(
@@ -157,20 +157,20 @@ package struct Inspector {
                 && other.interfaceIndex == device?.index && other.type == Route.unicast
         }
         var problem: String?
-        var cure = repair
+        var fix = repair
         if device?.isUp != true {
             let name = route.device ?? "the device"
             problem = device == nil ? "there is no device \(name)" : "\(name) is down"
         } else if let found, !isRight(found), try kernel.routes(into: networks).contains(where: isRight) {
             problem = "another route or a policy rule comes before ours"
-            cure = .byHand("remove it (ip route del \(kernel.text(found))), or the rule that leads to it (ip rule)")
+            fix = .byHand("remove it (ip route del \(kernel.text(found))), or the rule that leads to it (ip rule)")
         } else if found.map(isRight) != true {
             problem =
                 found.map { "the route is missing; packets take \(kernel.text($0))" }
                 ?? "there is no route, or one that refuses the packet"
         }
         return TraceStep(
-            "route", expected: wanted.text(route), actual: found.map(kernel.text), problem: problem, cure: cure)
+            "route", expected: wanted.text(route), actual: found.map(kernel.text), problem: problem, fix: fix)
     }
 
     private func entryStep(
@@ -178,7 +178,7 @@ package struct Inspector {
     ) -> TraceStep {
         let expected = expected ?? "none"
         let problem = actual == expected ? nil : actual == nil ? missing : different
-        return TraceStep(name, expected: expected, actual: actual, problem: problem, cure: repair)
+        return TraceStep(name, expected: expected, actual: actual, problem: problem, fix: repair)
     }
 
     /// The way over the underlay: of the packet itself, or of a tunnel's outer packet.
@@ -192,8 +192,8 @@ package struct Inspector {
             isTunnel && isOtherFamily
             ? "from the other family's address" : isTunnel ? "src \(underlay.address)" : "without a gateway"
         let expected = "\(target) dev \(underlay.name) \(way), MTU at least \(needed)"
-        func step(_ actual: String?, _ problem: String?, _ cure: Cure? = nil) -> TraceStep {
-            TraceStep("underlay", expected: expected, actual: actual, problem: problem, cure: cure)
+        func step(_ actual: String?, _ problem: String?, _ fix: Fix? = nil) -> TraceStep {
+            TraceStep("underlay", expected: expected, actual: actual, problem: problem, fix: fix)
         }
         guard let link = try link(underlay.name) else {
             return step(
@@ -233,7 +233,7 @@ package struct Inspector {
         return step(actual, nil)
     }
 
-    private var repair: Cure {
+    private var repair: Fix {
         isRunning
             ? .run("\(.leasectl) doctor", note: "if feltd has not repaired it by now")
             : .run("\(.systemctl) start \(.unit)")

@@ -32,7 +32,7 @@ struct Reach {
         guard path.fault else {
             return "\(node.shown) does not answer through the tunnel; is its UDP port open between the machines?"
         }
-        return "no path to \(node): \(path.message ?? ""). Do: `\(Self.cure(of: path) ?? "")`.".shown
+        return "no path to \(node): \(path.message ?? ""). Do: `\(Self.fix(of: path) ?? "")`.".shown
     }
 
     /// Continues the sentence that names this machine's subnet.
@@ -46,11 +46,11 @@ struct Reach {
     var exceptions: String {
         others.prefix(Self.maxNamed).map { node, path in
             "\nPath to \(node.shown): \(path.details.shown)."
-                + (Self.cure(of: path).map { "\n  Do: \($0.shown)" } ?? "")
+                + (Self.fix(of: path).map { "\n  Do: \($0.shown)" } ?? "")
         }.joined()
     }
 
-    private static func cure(of path: PathInfo) -> String? { path.anyCure?.text(for: .ofCaller(instance: .unnamed)) }
+    private static func fix(of path: PathInfo) -> String? { path.anyFix?.text(for: .ofCaller(instance: .unnamed)) }
 
     /// A machine without containers answers only at its tunnel's address, and with host-gw only at its own.
     private static func answersPing(_ peer: LeaseInfo, delay: Duration) -> Bool {

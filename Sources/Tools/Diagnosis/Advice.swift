@@ -1,22 +1,22 @@
 internal import Addressing
 internal import ControlAPI
 
-/// Where cures have to run.
+/// Where fixes have to run.
 extension Facts {
-    /// The same cure for these members, among which this machine may be.
-    func cure(_ cure: Cure, on machines: [MemberInfo]) -> Cure {
+    /// The same fix for these members, among which this machine may be.
+    func fix(_ fix: Fix, on machines: [MemberInfo]) -> Fix {
         let others = machines.filter { $0.nodeID != status?.nodeID }.map { login(to: $0.node, nodeID: $0.nodeID) }
-        return cure.on(others, andHere: others.count < machines.count)
+        return fix.on(others, andHere: others.count < machines.count)
     }
 
     /// A command that any member of an open cluster may run, and only the admin of a managed one.
-    func withAuthority(_ command: Wording, note: Wording? = nil) -> Cure {
-        let local = Cure.run(command, note: note)
+    func withAuthority(_ command: Wording, note: Wording? = nil) -> Fix {
+        let local = Fix.run(command, note: note)
         guard status?.access != nil else { return local }
         guard let admin = members.first(where: { $0.nodeID == adminID }) else {
-            return local.on(Cure.Peer(node: "the admin"))
+            return local.on(Fix.Peer(node: "the admin"))
         }
-        return cure(local, on: [admin])
+        return fix(local, on: [admin])
     }
 
     /// Such a command for a sentence, and the words for its place. They are empty if it works here.

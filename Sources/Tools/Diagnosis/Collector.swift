@@ -349,7 +349,7 @@ package struct Collector {
         progress("testing the paths to the peers")
         let deadline = ContinuousClock.now + .seconds(10) + facts.members.answerDelay * 4
         func isAwaited(_ path: PathInfo) -> Bool {
-            // The cure for a routing rule fails if it is pasted again, so that verdict must be a new one.
+            // The fix for a routing rule fails if it is pasted again, so that verdict must be a new one.
             path.testing && (path.isProven || [.testing, .diverted].contains(path.cause) || path.spared == true)
         }
         repeat {

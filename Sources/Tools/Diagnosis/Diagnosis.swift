@@ -62,7 +62,7 @@ package enum Diagnosis {
         let problems = Array(Set(findings.map(\.problem)))
         findings.removeAll { $0.problem.follows(from: problems) }
         // Started without --join, feltd founds a cluster.
-        if facts.hasNeverJoined { findings.removeAll { $0.cure.command?.contains(.unit) == true } }
+        if facts.hasNeverJoined { findings.removeAll { $0.structuredFix.command?.contains(.unit) == true } }
         return findings
     }
 }

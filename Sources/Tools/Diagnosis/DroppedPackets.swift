@@ -40,7 +40,7 @@ package struct DroppedPackets: Encodable, Sendable {
                 case .transit:
                     (
                         "that other hosts tried to route through this machine",
-                        Cure.run(
+                        Fix.run(
                             "sysctl -w net.ipv4.ip_forward=1",
                             note: "the machine then routes for other hosts; for IPv6, start feltd with --ip-forward"
                         ).text(for: shell)

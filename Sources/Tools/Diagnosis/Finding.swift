@@ -9,44 +9,44 @@ package struct Finding: Encodable, Sendable {
     package let subject: String?
     package let what: String
     package let why: String
-    private(set) var cure: Cure
+    private(set) var structuredFix: Fix
     package let remedy: Remedy?
     /// Whether `--fix` has repaired it. Nil without `--fix`.
     package var fixed: Bool?
-    /// Where the operator pastes the cure.
+    /// Where the operator pastes the fix.
     var shell = OperatorShell()
-    /// Whether the cure does what `--fix` does.
-    private var curesByRemedy = false
+    /// Whether the fix does what `--fix` does.
+    private var fixesByRemedy = false
 
     /// Stable, for scripts.
     package var id: String { problem.findingID }
-    package var fix: String { cure.text(for: shell) }
+    package var fix: String { structuredFix.text(for: shell) }
     /// Whether `--fix` repairs it.
     package var fixable: Bool { remedy != nil }
 
-    /// - Parameter cure: by default the problem's own.
+    /// - Parameter fix: by default the problem's own.
     init(
-        _ problem: Problem, subject: String? = nil, what: String, why: String, cure: Cure? = nil, remedy: Remedy? = nil
+        _ problem: Problem, subject: String? = nil, what: String, why: String, fix: Fix? = nil, remedy: Remedy? = nil
     ) {
         (self.problem, self.subject, self.what, self.why) = (problem, subject, what, why)
-        self.cure = cure ?? problem.cure
+        structuredFix = fix ?? problem.fix
         self.remedy = remedy
     }
 
-    /// A fault that `--fix` repairs in the same way as the cure.
+    /// A fault that `--fix` repairs in the same way as the fix.
     /// - Parameter reload: the command that makes a service read the changed file.
     init(
         _ problem: Problem, subject: String? = nil, what: String, why: String, by remedy: Remedy, reload: String? = nil
     ) {
-        self.init(problem, subject: subject, what: what, why: why, cure: remedy.cure(reload: reload), remedy: remedy)
-        curesByRemedy = true
+        self.init(problem, subject: subject, what: what, why: why, fix: remedy.fix(reload: reload), remedy: remedy)
+        fixesByRemedy = true
     }
 
     /// The same finding with the command for what `--fix` does, if the advice is another.
     package var withRemedyAsFix: Finding {
-        guard let remedy, !curesByRemedy else { return self }
+        guard let remedy, !fixesByRemedy else { return self }
         var finding = self
-        finding.cure = remedy.cure()
+        finding.structuredFix = remedy.fix()
         return finding
     }
 
@@ -83,7 +83,7 @@ package enum Remedy: Sendable {
     case line(path: String, text: String)
 
     /// - Parameter reload: the command that makes a service read the changed file.
-    func cure(reload: String? = nil) -> Cure {
+    func fix(reload: String? = nil) -> Fix {
         let script = [command, reload].compactMap(\.self).joined(separator: " && ")
         return .run("\(script)")
     }

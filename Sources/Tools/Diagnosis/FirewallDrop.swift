@@ -21,9 +21,9 @@ struct FirewallDrop: Equatable {
     /// The interfaces by which the packets came and would have left. Nil where the chain knows none.
     var input: String?
     var output: String?
-    /// Where the rules of the cure go.
+    /// Where the rules of the fix go.
     var position = RulePosition.top
-    /// The protocol to which the cure is limited, because the owner's list of ports serves the other.
+    /// The protocol to which the fix is limited, because the owner's list of ports serves the other.
     var onlyTransport: String?
 
     /// The rule for people.
@@ -32,7 +32,7 @@ struct FirewallDrop: Equatable {
     var dropsEverything: Bool { rule == nil || rule == "drop" }
 
     /// One line that accepts the packets of all these drops, and none that are not Felt's.
-    static func remedy(for drops: [FirewallDrop], _ facts: Facts) -> Cure {
+    static func remedy(for drops: [FirewallDrop], _ facts: Facts) -> Fix {
         if let table = drops.lazy.compactMap(\.ownTable).first {
             if table == .access || facts.hasAllowRules {
                 return .run("\(.leasectl) access", note: "shows the members and the allow rules")
@@ -105,7 +105,7 @@ struct FirewallDrop: Equatable {
         return concernsTunnel || isFirewalld || isIPv6 ? [] : [facts.instance.clientDevice]
     }
 
-    /// The only protocol of containers' packets that the rule drops. Nil if it may drop several. A cure names it too,
+    /// The only protocol of containers' packets that the rule drops. Nil if it may drop several. A fix names it too,
     /// because the packets that it accepts skip the owner's later rules.
     var transport: String? {
         guard traffic.isForwarded, let rule, onlyTransport == nil else { return onlyTransport }
@@ -188,9 +188,9 @@ struct FirewallDrop: Equatable {
     }
 
     /// Docker rewrites its chains, but they yield to DOCKER-USER.
-    private var cureChain: String { isIPTables && table == "filter" && name.hasPrefix("DOCKER") ? "DOCKER-USER" : name }
+    private var fixChain: String { isIPTables && table == "filter" && name.hasPrefix("DOCKER") ? "DOCKER-USER" : name }
 
-    /// Docker has such a rule for each container, and the cure must precede them all.
+    /// Docker has such a rule for each container, and the fix must precede them all.
     private var guardsOneContainer: Bool {
         table == "raw" && name == "PREROUTING" && ["iifname != ", "! -i "].contains { rule?.contains($0) == true }
     }
@@ -199,29 +199,29 @@ struct FirewallDrop: Equatable {
         guard !guardsOneContainer, !isFirewalld, !isUFW else { return .top }
         func nftRules(_ options: String) -> [String] {
             ChainListing.nftRules(
-                in: ChainListing.output(of: ["nft", options, "list", "chain", family, table, cureChain]))
+                in: ChainListing.output(of: ["nft", options, "list", "chain", family, table, fixChain]))
         }
         // A trace has the words of nft, also for the rules of iptables.
         let listed =
             isIPTables
-            ? IPTables(saved: ChainListing.output(of: iptablesProgram + ["-w", "-S", cureChain])).rules.map(
+            ? IPTables(saved: ChainListing.output(of: iptablesProgram + ["-w", "-S", fixChain])).rules.map(
                 \.specification)
             : nftRules("-as")
         return RulePosition(
-            ahead: cureChain == name ? rule : nil, among: isLegacy ? listed : nftRules("-a"), listed: listed)
+            ahead: fixChain == name ? rule : nil, among: isLegacy ? listed : nftRules("-a"), listed: listed)
     }
 
-    /// The shell command that sets `n` to the number or handle of the rule above which the cure goes. It fails if that
-    /// rule is gone. Nil if the cure needs none.
+    /// The shell command that sets `n` to the number or handle of the rule above which the fix goes. It fails if that
+    /// rule is gone. Nil if the fix needs none.
     private var search: String? {
         guard case .above(let rule, let repeats) = position else { return nil }
         guard isIPTables else {
             let listing = "nft -as list chain \(chain) | tr '\\t' @"
             return "n=$(\(listing) | grep -Fm1 \("@\(rule) # handle ".asShellWord) | grep -o '[0-9]*$')"
         }
-        let listing = "\(iptablesProgram.joined(separator: " ")) -S \(cureChain.asShellWord) | grep '^-A'"
-        // Counted from the end: a like rule that is added later can then only move the cure down.
-        let matches = "grep -nFx -e \("-A \(cureChain) \(rule)".asShellWord) | tail -n \(repeats + 1)"
+        let listing = "\(iptablesProgram.joined(separator: " ")) -S \(fixChain.asShellWord) | grep '^-A'"
+        // Counted from the end: a like rule that is added later can then only move the fix down.
+        let matches = "grep -nFx -e \("-A \(fixChain) \(rule)".asShellWord) | tail -n \(repeats + 1)"
         return "n=$(\(listing) | \(matches) | grep -om1 '^[0-9]*')"
     }
 
@@ -234,7 +234,7 @@ struct FirewallDrop: Equatable {
 
     /// One line that accepts the connections which Felt leads to devices. A rule for a device's own address would also
     /// open its other ports.
-    func remedy(forDevicesIn block: String) -> Cure {
+    func remedy(forDevicesIn block: String) -> Fix {
         // By themselves, both let these connections pass.
         guard !isFirewalld, !isUFW else {
             let program = isUFW ? "ufw" : "firewalld"
@@ -282,7 +282,7 @@ struct FirewallDrop: Equatable {
     }
 
     private var iptablesInsert: String {
-        let (program, chain) = (iptablesProgram.joined(separator: " "), cureChain.asShellWord)
+        let (program, chain) = (iptablesProgram.joined(separator: " "), fixChain.asShellWord)
         return switch position {
         case .top: "\(program) -I \(chain)"
         case .above: "\(program) -I \(chain) $n"
@@ -326,7 +326,7 @@ struct FirewallDrop: Equatable {
         guard let port = match.port else {
             let ends = zip(match.sources, match.destinations).map { "source address=\($0) destination address=\($1)" }
             let accept = transport.map { "protocol value=\($0) accept" } ?? "accept"
-            // A new policy might run after the owner's, so the cure goes into the policy that drops the packets.
+            // A new policy might run after the owner's, so the fix goes into the policy that drops the packets.
             let policy = "firewall-cmd --permanent --policy=\((firewalldPolicy ?? "felt").asShellWord)"
             let rules = ends.map { "\(policy) --add-rich-rule='\(rule) \($0) \(accept)' && firewall-cmd --reload" }
             if firewalldPolicy != nil { return rules }

@@ -133,7 +133,7 @@ struct FirewallTrace {
         return try body(signals, &monitor)
     }
 
-    /// Adds where in the owner's chains the cures belong.
+    /// Adds where in the owner's chains the fixes belong.
     static func located(_ drops: [FirewallDrop]) -> [FirewallDrop] {
         var located: [FirewallDrop] = []
         for var drop in inOriginalChains(drops) {

@@ -16,16 +16,16 @@ enum PackageManager: Sendable {
     }
 
     /// dnf 5 does not upgrade a package that it is told to install. The others do.
-    func upgrade(_ program: Requirement) -> Cure { upgrade(package: package(of: program)) }
+    func upgrade(_ program: Requirement) -> Fix { upgrade(package: package(of: program)) }
 
-    func upgrade(package: String) -> Cure { self == .dnf ? .run("dnf upgrade \(package)") : install(package: package) }
+    func upgrade(package: String) -> Fix { self == .dnf ? .run("dnf upgrade \(package)") : install(package: package) }
 
     /// - Parameter next: a command to run afterwards.
-    func install(_ program: Requirement, then next: Wording? = nil) -> Cure {
+    func install(_ program: Requirement, then next: Wording? = nil) -> Fix {
         install(package: package(of: program), then: next)
     }
 
-    func install(package: String, then next: Wording? = nil) -> Cure {
+    func install(package: String, then next: Wording? = nil) -> Fix {
         let command: String
         switch self {
         case .apt: command = "apt-get install \(package)"
@@ -66,7 +66,7 @@ enum PackageManager: Sendable {
     // MARK: Felt itself
 
     /// No distribution has Felt, so it is installed from a file.
-    var upgradeFelt: Cure {
+    var upgradeFelt: Fix {
         let command: Wording =
             switch self {
             case .apt: Self.installDeb
@@ -84,12 +84,12 @@ enum PackageManager: Sendable {
 }
 
 extension Facts {
-    func upgradeFelt(on machines: [MemberInfo]) -> Cure {
+    func upgradeFelt(on machines: [MemberInfo]) -> Fix {
         let maxMachines = 4
-        let upgrade = Cure.run(
+        let upgrade = Fix.run(
             PackageManager.upgradeAnyFelt,
             note: "copy the newer package there first; or unpack the archive, and restart feltd")
-        let first = cure(upgrade, on: Array(machines.prefix(maxMachines)))
+        let first = fix(upgrade, on: Array(machines.prefix(maxMachines)))
         guard machines.count > maxMachines else { return first }
         return first.noting("then the same on \(machines.count - maxMachines) more")
     }

@@ -17,32 +17,32 @@ struct PathAdvice {
     }
 
     /// Accepts the packets in the firewall here that drops them, or continues the search.
-    func remedy(_ traffic: Traffic, _ path: PingResults) -> Cure {
+    func remedy(_ traffic: Traffic, _ path: PingResults) -> Fix {
         let drops = drops(traffic, path)
         guard drops.isEmpty else { return FirewallDrop.remedy(for: drops, facts) }
-        let cure = traffic == .gossip ? open(path.gossipPort, to: path.node) : openTunnel(path)
-        return search(on: facts.login(to: path), at: path.host, isTraced: facts.isTraced, otherwise: cure)
+        let fix = traffic == .gossip ? open(path.gossipPort, to: path.node) : openTunnel(path)
+        return search(on: facts.login(to: path), at: path.host, isTraced: facts.isTraced, otherwise: fix)
     }
 
     /// The remedy for a path that feltd reports as failed. Where feltd advises doctor, doctor must know better.
-    func remedy(for path: PathInfo, to member: MemberInfo) -> Cure {
+    func remedy(for path: PathInfo, to member: MemberInfo) -> Fix {
         let peer = facts.login(to: member.node, nodeID: member.nodeID)
         let host = facts.host(of: member)
         switch path.cause {
         case .blocked?:
             let report = facts.paths.first { $0.nodeID == member.nodeID && !$0.usesPlainRoute && $0.vxlanPort != 0 }
-            let cure = report.map(openTunnel) ?? openPlainRoute(to: member.node)
-            return search(on: peer, at: host, isTraced: facts.isTraced, otherwise: cure)
+            let fix = report.map(openTunnel) ?? openPlainRoute(to: member.node)
+            return search(on: peer, at: host, isTraced: facts.isTraced, otherwise: fix)
         case .noRoute? where path.side == .here: return .run(.restart, note: "feltd then recreates its routes")
         case .noRoute?:
             let unit = Instance(ofPeer: peer.instance).unit
             return search(on: peer, at: host, isTraced: false, otherwise: "run there: \(.systemctl) restart \(unit)")
-        default: return path.anyCure ?? .run("\(.leasectl) status")
+        default: return path.anyFix ?? .run("\(.leasectl) status")
         }
     }
 
     /// The remedy for a machine that has never heard the machines of its --join.
-    var forSilentSeeds: Cure {
+    var forSilentSeeds: Fix {
         let drops = facts.drops.filter { $0.traffic == .gossip }
         guard drops.isEmpty else { return FirewallDrop.remedy(for: drops, facts) }
         let places = facts.silentSeeds
@@ -53,20 +53,20 @@ struct PathAdvice {
             address?.description ?? facts.seedPaths.first?.address.description ?? places.first?.host ?? "a member"
         let port = (places.first { $0.host == name } ?? places.first)?.port ?? facts.gossipPort ?? 0
         return search(
-            on: Cure.Peer(node: name, host: address?.description), at: try? AnyIPAddress(parsing: name),
+            on: Fix.Peer(node: name, host: address?.description), at: try? AnyIPAddress(parsing: name),
             isTraced: facts.isTraced, otherwise: open(port, to: name))
     }
 
     /// - Parameters:
     ///   - host: the peer's address outside the cluster.
     ///   - isTraced: whether doctor would have found a rule that drops the packets.
-    ///   - cure: what helps if neither doctor finds a cause.
-    func search(on peer: Cure.Peer, at host: AnyIPAddress?, isTraced: Bool, otherwise cure: Wording) -> Cure {
+    ///   - fix: what helps if neither doctor finds a cause.
+    func search(on peer: Fix.Peer, at host: AnyIPAddress?, isTraced: Bool, otherwise fix: Wording) -> Fix {
         guard facts.suspect != nil else {
-            return Cure.run(facts.doctorCommand(at: host), note: "if that finds no cause, \(cure)").on(peer)
+            return Fix.run(facts.doctorCommand(at: host), note: "if that finds no cause, \(fix)").on(peer)
         }
         let conclusion = isTraced ? "neither machine drops the packets: " : ""
-        return .byHand("if doctor on \(peer.node) has found no cause either, \(conclusion)\(cure)")
+        return .byHand("if doctor on \(peer.node) has found no cause either, \(conclusion)\(fix)")
     }
 
     /// A cluster cannot change from host-gw or direct routing to VXLAN, but any two machines can add WireGuard.

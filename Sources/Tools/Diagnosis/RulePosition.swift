@@ -1,8 +1,8 @@
 internal import POSIX
 
-/// Where in a chain a cure's rule goes. It goes as late as it can, so that the owner's rules above it stay in force.
+/// Where in a chain a fix's rule goes. It goes as late as it can, so that the owner's rules above it stay in force.
 ///
-/// It is never a number: those change with feltd's rules and the owner's, and a cure may be pasted much later.
+/// It is never a number: those change with feltd's rules and the owner's, and a fix may be pasted much later.
 enum RulePosition: Equatable {
     case top
     /// Right above the rule that the chain's own program lists with this text. iptables lists a rule with a set like one

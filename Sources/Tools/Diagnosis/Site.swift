@@ -133,7 +133,7 @@ extension PathInfo {
     fileprivate var provenHop: AnyIPAddress? { kind == .lan || kind == .direct ? nextHop : nil }
 }
 
-extension Cure.Peer {
+extension Fix.Peer {
     /// The machine in a sentence.
     var words: String { host.map { "\(node) at \($0)" } ?? "\(node) (behind NAT)" }
 }
@@ -147,13 +147,13 @@ extension Facts {
     }
 
     /// A peer and its address for ssh: feltd's choice, or an address at which the peer has just answered doctor.
-    func login(to node: String, nodeID: NodeIdentifier) -> Cure.Peer {
+    func login(to node: String, nodeID: NodeIdentifier) -> Fix.Peer {
         let member = members.first { $0.nodeID == nodeID }
         let host = member?.sshAddress ?? paths.first { $0.nodeID == nodeID }?.answeringHost
-        return Cure.Peer(node: node, host: host?.description, instance: member?.instance)
+        return Fix.Peer(node: node, host: host?.description, instance: member?.instance)
     }
 
-    func login(to path: PingResults) -> Cure.Peer { login(to: path.node, nodeID: path.nodeID) }
+    func login(to path: PingResults) -> Fix.Peer { login(to: path.node, nodeID: path.nodeID) }
 
     /// The command with which another machine looks for rules that drop this one's packets. Beyond a router these do
     /// not come from this machine's private address, so its address in the cluster names it.

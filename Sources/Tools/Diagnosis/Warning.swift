@@ -26,28 +26,28 @@ extension Facts {
     }
 
     private func warnings(of row: MachineRow, besides findings: [Finding]) -> [Warning] {
-        func warning(_ problem: Problem, _ words: String, _ cure: Cure) -> Warning {
-            Warning(code: problem.code, subject: row.node, what: "\(row.label) \(words)", fix: cure.text(for: shell))
+        func warning(_ problem: Problem, _ words: String, _ fix: Fix) -> Warning {
+            Warning(code: problem.code, subject: row.node, what: "\(row.label) \(words)", fix: fix.text(for: shell))
         }
         let peer = row.isSelf ? nil : login(to: row.node, nodeID: row.nodeID)
         if row.health == .stopped {
-            return [warning(.down, "is stopped", Cure.run("\(.systemctl) start \(.unit)").on(peer))]
+            return [warning(.down, "is stopped", Fix.run("\(.systemctl) start \(.unit)").on(peer))]
         }
         let related = findings.filter { row.isSelf || $0.subject == row.node }
         return row.problems.filter { fault in !related.contains { $0.problem.code == fault.id.code } }.map { fault in
             // Only a machine's own doctor can examine what that machine reports.
-            let needsItsDoctor = fault.id.number != nil || fault.id.cure == .doctor
-            if let peer, needsItsDoctor { return warning(fault.id, fault.words, Cure.doctor.on(peer)) }
-            return warning(fault.id, fault.words, fault.id.cure == .doctor ? .readLog : fault.id.cure)
+            let needsItsDoctor = fault.id.number != nil || fault.id.fix == .doctor
+            if let peer, needsItsDoctor { return warning(fault.id, fault.words, Fix.doctor.on(peer)) }
+            return warning(fault.id, fault.words, fault.id.fix == .doctor ? .readLog : fault.id.fix)
         }
     }
 
     private func warning(ofForgotten machine: AccessInfo.Machine) -> Warning {
-        let cure = withAuthority(
+        let fix = withAuthority(
             "\(.leasectl) node remove \(machine.nodeID)", note: "only if it is gone for good; otherwise switch it on")
         return Warning(
             code: Problem.down.code, subject: machine.node,
             what: "\(machine.node) (\(machine.nodeID.short)) does not answer, but is still a member and can return",
-            fix: cure.text(for: shell))
+            fix: fix.text(for: shell))
     }
 }

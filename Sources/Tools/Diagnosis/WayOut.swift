@@ -36,19 +36,19 @@ enum WayOut {
 
     static func note(on trace: [TracedPacket], in network: IPv4Block) -> String? {
         guard isComplete(trace) else { return nil }
-        let (subject, cure) = (
+        let (subject, fix) = (
             "a container's packet to the Internet",
             "if a flush or a reload has removed the container runtime's rules, restart the runtime"
         )
         guard let last = trace.first(where: { $0.droppingChain != nil }), let chain = last.droppingChain else {
-            return "\(subject) is dropped on this machine; \(cure)"
+            return "\(subject) is dropped on this machine; \(fix)"
         }
         guard chain.hasPrefix(FirewallTrace.tableName) else {
             if let rule = last.droppingRule { return "\(subject) is dropped by the rule `\(rule)` in \(chain)" }
-            return "\(subject) is dropped by the policy of \(chain); \(cure)"
+            return "\(subject) is dropped by the policy of \(chain); \(fix)"
         }
         guard network.contains(last.source) else { return nil }
         return
-            "\(subject) is not masqueraded, so it gets an answer only if your router has a route to \(network); \(cure)"
+            "\(subject) is not masqueraded, so it gets an answer only if your router has a route to \(network); \(fix)"
     }
 }

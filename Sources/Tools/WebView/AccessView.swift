@@ -8,7 +8,7 @@ enum AccessView {
     static func html(_ snapshot: ClusterSnapshot, instance: Instance) -> String {
         guard let status = snapshot.status else { return note("Not known yet.") }
         guard status.access != nil else {
-            let enable = Cure.run("\(.leasectl) access enable").text(
+            let enable = Fix.run("\(.leasectl) access enable").text(
                 for: OperatorShell(instance: instance, usesSudo: true))
             return note(
                 "This cluster is open: it has no groups, rules or invitations, and every machine may reach every other. "
@@ -22,7 +22,7 @@ enum AccessView {
         let there = snapshot.members.first { $0.nodeID == adminID }?.instance
         let shell = OperatorShell(
             instance: adminID == status.nodeID ? instance : Instance(ofPeer: there), usesSudo: true)
-        let approve = Cure.run("\(.leasectl) node approve ID").text(for: shell)
+        let approve = Fix.run("\(.leasectl) node approve ID").text(for: shell)
         return """
             \(refusal)<p class="hint">Managed by <b>\(admin.cut(64).html)</b>, where changes are made. \
             Groups and rules are at version \(access.version ?? 0).</p><div class="parts">\

@@ -64,7 +64,7 @@ enum VerdictView {
     }
 }
 
-/// Where it does not work: each fault once, with its cure.
+/// Where it does not work: each fault once, with its fix.
 enum FaultList {
     /// More faults are folded away, so that the machines stay on the first screen.
     static let maxOpen = 4
@@ -88,7 +88,7 @@ enum FaultList {
             fault.id == .noPath ? "No path between \(subject): " : subject + (fault.nodeIDs.count > 1 ? ": " : " ")
         // The reader may be any user.
         let shell = OperatorShell(instance: instance, usesSudo: true)
-        let cure = fault.cure.map { "<p class=\"cure\">Do: <code>\($0.text(for: shell).html)</code></p>" }
-        return "<li><p>\(text)\(sentence(fault.message.cut(400)).html)</p>\(cure ?? "")</li>"
+        let fix = fault.cure.map { "<p class=\"cure\">Do: <code>\($0.text(for: shell).html)</code></p>" }
+        return "<li><p>\(text)\(sentence(fault.message.cut(400)).html)</p>\(fix ?? "")</li>"
     }
 }

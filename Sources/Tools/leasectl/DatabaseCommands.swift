@@ -245,12 +245,12 @@ struct ImportCommand: ParsableCommand {
     private func ownLease(in document: FlannelDocument, _ own: [IPv4Address]) throws -> FlannelDocument.Lease {
         let found = document.leases.filter { own.contains($0.publicIP) }
         guard found.count <= 1 else {
-            let cure =
+            let fix =
                 Set(found.map(\.publicIP)).count > 1
                 ? "name one with --public-ip" : "remove all but the one in this machine's subnet.env from the file"
             throw DocumentError(
                 file, at: found.map(\.key).listed(8),
-                "are all leases of this machine's addresses; \(cure)", kind: .conflict)
+                "are all leases of this machine's addresses; \(fix)", kind: .conflict)
         }
         guard let lease = found.first else {
             let list = { (addresses: [IPv4Address]) in addresses.map(\.description).listed(16) }

@@ -99,7 +99,7 @@ struct Doctor: ParsableCommand {
         return finding
     }
 
-    private func command(_ words: String) -> String { Cure.run("\(.leasectl) \(words)").text(for: options.shell) }
+    private func command(_ words: String) -> String { Fix.run("\(.leasectl) \(words)").text(for: options.shell) }
 
     private func text(_ report: Report) -> String {
         var text = ""
@@ -221,10 +221,10 @@ struct Cleanup: ParsableCommand {
         }
         if rows.isEmpty { Console.note("there is nothing of Felt's in the kernel") }
         for saved in SavedRules.find(of: network) {
-            let cure = Cure.run("\(saved.listing) >\(saved.path.asShellWord)")
+            let fix = Fix.run("\(saved.listing) >\(saved.path.asShellWord)")
             Console.note(
                 "\(saved.path) holds Felt's rules, which let strangers in after a reboot; save it again"
-                    + "\(dryRun ? " after the cleanup" : ""): \(cure.text(for: .ofCaller(instance: options.instance)))")
+                    + "\(dryRun ? " after the cleanup" : ""): \(fix.text(for: .ofCaller(instance: options.instance)))")
         }
         for failure in refused { Console.note("the kernel refused to \(failure)") }
         if !refused.isEmpty { throw ExitCode(Status.failure) }

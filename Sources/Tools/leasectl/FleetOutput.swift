@@ -5,7 +5,7 @@ internal import Diagnosis
 internal import Inspection
 
 extension GlobalOptions {
-    /// Where the operator pastes a cure.
+    /// Where the operator pastes a fix.
     var shell: OperatorShell { .ofCaller(instance: instance) }
 
     /// The rows of all machines, without asking them. A part that feltd does not give is left out.
@@ -177,7 +177,7 @@ struct FleetStatus {
         var lines: [String] = []
         for fault in faults.prefix(Self.maxFaults) {
             lines.append("\(fault.subject): \(fault.message)")
-            if let cure = fault.cure { lines.append("  do: \(cure.text(for: options.shell))") }
+            if let fix = fault.cure { lines.append("  do: \(fix.text(for: options.shell))") }
         }
         if faults.count > Self.maxFaults { lines.append("… and \(faults.count - Self.maxFaults) more faults") }
         return lines.map { $0.shown + "\n" }.joined()

@@ -77,7 +77,7 @@ struct Trace: ParsableCommand {
         var inspector = try options.inspector(for: target)
         if let owner, machine == nil { inspector.peersElsewhere = [owner.nodeID] }
         var trace = try inspector.trace(target)
-        for index in trace.steps.indices { trace.steps[index].wordCure(for: options.shell) }
+        for index in trace.steps.indices { trace.steps[index].wordFix(for: options.shell) }
         if let port = asked.port, let owner { trace.port = inspector.wanted.verdict(on: port, of: owner, at: target) }
         trace.guest = options.guest(at: target)
         if owner?.isSelf == true {
@@ -139,8 +139,8 @@ struct Trace: ParsableCommand {
         }
         if let path = trace.path {
             facts.append(("Path", path.details, path.fault ? .bad : path.isProven ? .good : .doubtful))
-            if let cure = path.anyCure, path.cause != .skipped {
-                facts.append(("", "do: \(cure.text(for: options.shell))", .plain))
+            if let fix = path.anyFix, path.cause != .skipped {
+                facts.append(("", "do: \(fix.text(for: options.shell))", .plain))
             }
         }
         if let access = trace.access {

@@ -7,7 +7,7 @@ struct StatusVerdict {
         var text: String
         var fails: Bool
         var details: [String] = []
-        var cure: Cure?
+        var fix: Fix?
     }
 
     let status: StatusInfo
@@ -23,7 +23,7 @@ struct StatusVerdict {
         for entry in entries.filter(\.fails) + entries.filter({ !$0.fails }) {
             lines.append("  " + (entry.fails ? Tone.bad : .doubtful).applied(to: entry.text.shown))
             lines += entry.details.map { "    " + $0.shown }
-            if let cure = entry.cure { lines.append("    do: " + cure.text(for: shell).shown) }
+            if let fix = entry.fix { lines.append("    do: " + fix.text(for: shell).shown) }
         }
         return lines.map { $0 + "\n" }.joined()
     }
@@ -44,40 +44,40 @@ struct StatusVerdict {
     private var ownEntries: [Entry] {
         // Each missing path is an entry of its own.
         status.ownProblems.filter { $0 != .noPath }.map {
-            Entry(text: "It \($0.text).", fails: $0.failsStatus, details: details(of: $0), cure: cure(of: $0))
+            Entry(text: "It \($0.text).", fails: $0.failsStatus, details: details(of: $0), fix: fix(of: $0))
         }
     }
 
     private var pathEntries: [Entry] {
         let faults = status.paths?.faults ?? []
-        // Another problem may explain the missing paths. Then its cure is the only one that helps.
+        // Another problem may explain the missing paths. Then its fix is the only one that helps.
         let isExplained = Problem.noPath.follows(from: status.ownProblems)
         var entries = faults.prefix(Self.maxPaths).map { fault in
             Entry(
                 text: "No path to \(fault.node): \(fault.path.message ?? "the cause is unknown").", fails: true,
-                cure: isExplained ? nil : fault.path.anyCure ?? .doctor)
+                fix: isExplained ? nil : fault.path.anyFix ?? .doctor)
         }
         if faults.count > Self.maxPaths {
             entries.append(
                 Entry(
                     text: "No path to \(faults.count - Self.maxPaths) more.", fails: true,
-                    cure: .run("\(.leasectl) list -o wide")))
+                    fix: .run("\(.leasectl) list -o wide")))
         }
         return entries
     }
 
     private var absenceEntries: [Entry] {
-        absences.map { Entry(text: "\($0.subject): \($0.message).", fails: false, cure: $0.cure) }
+        absences.map { Entry(text: "\($0.subject): \($0.message).", fails: false, fix: $0.cure) }
     }
 
-    /// doctor, where it finds a more exact cure than the catalogue's.
-    private func cure(of problem: Problem) -> Cure? {
+    /// doctor, where it finds a more exact fix than the catalogue's.
+    private func fix(of problem: Problem) -> Fix? {
         switch problem {
         case .refused: status.access?.cure ?? .doctor
         // Its details name the cause.
         case .overBudget: nil
-        case .departed: problem.cure
-        default: problem.hasCheck ? .doctor : problem.cure
+        case .departed: problem.fix
+        default: problem.hasCheck ? .doctor : problem.fix
         }
     }
 

@@ -63,10 +63,10 @@ extension OperatedCluster {
         #expect(refusal.lines.map { $0.prefix(7) } == ["line 4:", "line 5:"])
         #expect(refusal.lines.allSatisfy { $0.contains("write group:shops for the group") })
 
-        let cured = naming.replacing("ops shops any", with: "ops group:shops any")
+        let fixed = naming.replacing("ops shops any", with: "ops group:shops any")
             .replacing("allow shops", with: "allow group:shops")
-        #expect(try cluster.apply(cured).changed)
-        #expect(try !cluster.apply(cured).changed)
+        #expect(try cluster.apply(fixed).changed)
+        #expect(try !cluster.apply(fixed).changed)
     }
 
     @Test func `a file cannot expect something of a group that it ends`() throws {

@@ -123,8 +123,8 @@ extension OperatedCluster {
         }
         let before = try cluster.roster(1)
         let effects = try #require(try cluster.remove("shop4").effects)
-        let cure = "if it is yours: leasectl node approve \(cluster.id(newcomer))"
-        #expect(effects.contains("\(cluster.label(newcomer, "shop5")) is cut off, and waits for approval; \(cure)"))
+        let fix = "if it is yours: leasectl node approve \(cluster.id(newcomer))"
+        #expect(effects.contains("\(cluster.label(newcomer, "shop5")) is cut off, and waits for approval; \(fix)"))
         let event = try cluster.view(1).describeRosterChange(from: before, to: cluster.roster(1))
         #expect(event.hasSuffix(effects.summary))
     }

@@ -28,7 +28,7 @@ extension ClusterView {
         guard gossip.isManaged || refusal != nil else { return nil }
         var status = AccessStatus(
             admin: roster.map { name(of: $0.admin) }, version: gossip.access?.savedStamp?.version, refusal: refusal)
-        if refusal != nil { status.cure = cureOfRefusal }
+        if refusal != nil { status.cure = fixOfRefusal }
         if gossip.access?.refusal(at: now)?.reason == .needsApproval { status.approval = approvalAsSuccessor }
         if let rival = gossip.access?.rival(at: now), !gossip.isLive(rival) { status.rival = name(of: rival) }
         status.refusedVersion = gossip.access?.refusedVersion
@@ -126,8 +126,8 @@ extension ClusterView {
         ("\(.leasectl) access recover" as Wording).text(for: OperatorShell(instance: setup.configuration.instance))
     }
 
-    /// The first of the cures that the words of the refusal name.
-    private var cureOfRefusal: Cure {
+    /// The first of the fixes that the words of the refusal name.
+    private var fixOfRefusal: Fix {
         let reason = gossip.access?.refusal(at: now)?.reason
         let former = newIdentity == nil ? nil : gossip.access?.formerSelf
         let wantsRecovery =
@@ -139,8 +139,8 @@ extension ClusterView {
             )
         }
         let option: String = reason == .removed ? " --undo-removal" : former.map { " --replace \($0.short)" } ?? ""
-        let place = Cure.Peer(node: "the admin", instance: adminInstance.name)
-        return Cure.run("\(.leasectl) node approve \(gossip.nodeID.description)\(option)").on(place)
+        let place = Fix.Peer(node: "the admin", instance: adminInstance.name)
+        return Fix.run("\(.leasectl) node approve \(gossip.nodeID.description)\(option)").on(place)
             .noting("if this machine should be a member")
     }
 
@@ -156,22 +156,22 @@ extension ClusterView {
     }
 
     func describe(_ reason: Refusal.Reason, by member: Endpoint) -> String {
-        let cure = "run on the admin `\(approval)`, or join with a new line from `\(commandOnAdmin("invite"))`"
+        let fix = "run on the admin `\(approval)`, or join with a new line from `\(commandOnAdmin("invite"))`"
         let why =
             switch reason {
             case .removed:
                 "the admin has removed it; to take that back, run on the admin: \(approval) --undo-removal; "
                     + "if the admin is lost or stolen, see `\(recovery) --help`"
             case .notInvited where setup.configuration.token?.isRecoveryLine == true:
-                "it has no invitation; to replace a lost admin, run here: \(recovery) -; otherwise \(cure)"
+                "it has no invitation; to replace a lost admin, run here: \(recovery) -; otherwise \(fix)"
             case .notInvited:
-                "the cluster admits only invited machines, and no longer takes keys or felt1 tokens; \(cure)"
+                "the cluster admits only invited machines, and no longer takes keys or felt1 tokens; \(fix)"
             case .needsApproval: "it waits for approval; run on the admin: \(approval)"
-            case .spent: "its invitation is used up; \(cure)"
-            case .expired: "its invitation has expired; \(cure)"
-            case .cancelled: "its invitation was cancelled; \(cure)"
+            case .spent: "its invitation is used up; \(fix)"
+            case .expired: "its invitation has expired; \(fix)"
+            case .cancelled: "its invitation was cancelled; \(fix)"
             case .overused: "its invitation was used by too many machines; run on the admin: \(approval)"
-            default: "its invitation is unknown there or was closed long ago; \(cure)"
+            default: "its invitation is unknown there or was closed long ago; \(fix)"
             }
         return "\(member) refuses this machine: \((reason == .removed ? nil : newIdentity) ?? why)"
     }

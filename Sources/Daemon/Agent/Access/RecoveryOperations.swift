@@ -94,10 +94,10 @@ struct RecoveryOperations: Sendable {
         }
         if let replaced, plan.base.hasRemoved(replaced) {
             let heir = plan.base.successor(of: replaced)
-            let cure =
+            let fix =
                 heir == nil ? "; to take them over, run: leasectl node approve self --replace \(replaced.short)" : ""
             notes.append(
-                "\(view.label(of: replaced, in: plan.base)) was removed earlier, so its groups and rules do not pass on\(cure)"
+                "\(view.label(of: replaced, in: plan.base)) was removed earlier, so its groups and rules do not pass on\(fix)"
             )
         } else if let replaced {
             let inheritance = keepsSubnet ? "groups and rules" : "subnet, groups and rules"

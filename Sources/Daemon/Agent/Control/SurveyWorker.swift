@@ -29,7 +29,7 @@ final class SurveyWorker: Sendable {
             var facts = known
             survey.read(into: &facts)
             let freshness = min(max((ContinuousClock.now - start) * 10, Self.minFreshness), Self.maxFreshness)
-            // A result with problems is never reused, since the operator may just have cured them.
+            // A result with problems is never reused, since the operator may just have fixed them.
             let result = State(facts: facts, freshUntil: facts.problems.isEmpty ? .now + freshness : start)
             state.withLock { $0 = result }
         }

@@ -123,7 +123,7 @@ package struct AccessStatus: Codable, Hashable, Sendable {
     /// The command for the admin, while this node waits with an invitation that needs approval.
     package var approval: String?
     /// What ends the refusal. Nil from an older daemon.
-    package var cure: Cure?
+    package var cure: Fix?
     /// A member that follows another admin, because access was enabled twice.
     package var rival: String?
     /// A later version of the admin that this node refuses, because it lacks an earlier change.

@@ -7,7 +7,7 @@ package struct FleetFault: Hashable, Sendable {
     package var subject: String
     package var nodeIDs: [NodeIdentifier]
     package var message: String
-    package var cure: Cure?
+    package var cure: Fix?
 
     /// The problems of single machines. Machines with the same problem share a fault.
     static func ownProblems(of rows: [MachineRow]) -> [FleetFault] {
@@ -23,7 +23,7 @@ package struct FleetFault: Hashable, Sendable {
             let rows = sufferers[id] ?? []
             return FleetFault(
                 id: id, subject: rows.map(\.label).listed(3), nodeIDs: rows.map(\.nodeID),
-                message: message(of: id, on: rows), cure: rows.first.flatMap { cure(of: id, on: $0) })
+                message: message(of: id, on: rows), cure: rows.first.flatMap { fix(of: id, on: $0) })
         }
     }
 
@@ -34,12 +34,12 @@ package struct FleetFault: Hashable, Sendable {
         return (rows.count == 1 ? "has not answered" : "none of them has answered") + silence
     }
 
-    private static func cure(of problem: Problem, on row: MachineRow) -> Cure? {
+    private static func fix(of problem: Problem, on row: MachineRow) -> Fix? {
         // This machine's doctor finds out whether a silent one is off.
         if row.isSelf || problem == .down { return .doctor }
-        if problem == .ignoresRules { return problem.cure }
+        if problem == .ignoresRules { return problem.fix }
         if problem == .conflict { return row.lease.map { .run("\(.leasectl) explain \($0.subnet)") } }
-        return Cure.doctor.on(row.member.map { Cure.Peer($0) } ?? Cure.Peer(node: row.node))
+        return Fix.doctor.on(row.member.map { Fix.Peer($0) } ?? Fix.Peer(node: row.node))
     }
 }
 
@@ -106,7 +106,7 @@ struct MissingPaths {
             let pairs = pairs.sorted { (name($0.other), $0.other) < (name($1.other), $1.other) }
             return FleetFault(
                 id: .noPath, subject: "\(name(cause.hub)) and \(pairs.map { name($0.other) }.listed(3))",
-                nodeIDs: [cause.hub] + pairs.map(\.other), message: cause.message, cure: pairs.first?.path.anyCure)
+                nodeIDs: [cause.hub] + pairs.map(\.other), message: cause.message, cure: pairs.first?.path.anyFix)
         }.sorted { (-$0.nodeIDs.count, $0.subject, $0.message) < (-$1.nodeIDs.count, $1.subject, $1.message) }
     }
 

@@ -6,426 +6,426 @@ extension Problem {
     // MARK: Membership
 
     package static let notReady = Problem(
-        "not-ready", .report(1, .failure), "is not ready", cure: .readLog,
+        "not-ready", .report(1, .failure), "is not ready", fix: .readLog,
         causes: [.banned, .departed, .refused, .alone, .trustsRemoved, .store, .unenforced, .dataplane, .noSubnet])
     package static let noSubnet = Problem(
-        "no-subnet", .report(2, .failure), "has no subnet", cure: .byHand("reach its cluster, or free a subnet"),
+        "no-subnet", .report(2, .failure), "has no subnet", fix: .byHand("reach its cluster, or free a subnet"),
         causes: [.departed, .refused, .banned, .alone], findingID: "not-ready")
     package static let departed = Problem(
         "departed", .report(8, .failure), "has left the cluster",
-        cure: .run(
+        fix: .run(
             "\(.leasectl) reserve self any --wait", note: "to return; restart its containers if it gets another subnet"),
         findingID: "node-left")
     package static let refused = Problem(
         "refused", .report(9, .failure), "is refused by the members",
-        cure: .byHand("approve it on the admin, or paste a new invitation"), findingID: "access-refused")
+        fix: .byHand("approve it on the admin, or paste a new invitation"), findingID: "access-refused")
     package static let banned = Problem(
         "banned", .report(10, .failure), "is banned",
-        cure: .byHand("if that was a mistake, move its identity away and join with a new token"),
+        fix: .byHand("if that was a mistake, move its identity away and join with a new token"),
         findingID: "node-banned")
     package static let trustsRemoved = Problem(
         "trusts-removed", .report(11, .failure), "still trusts a removed machine",
-        cure: .byHand("remove it again, or restart feltd"), findingID: "removal-undone")
+        fix: .byHand("remove it again, or restart feltd"), findingID: "removal-undone")
     package static let refusesRoster = Problem(
         "roster-refused", .report(49, .failure), "ignores the admin's changes, which lack an earlier one",
-        cure: .byHand(
+        fix: .byHand(
             "upgrade the admin if it has gone back; a restored admin catches up once it reaches this machine"),
         hasCheck: false)
     package static let alone = Problem(
         "alone", .report(12, .failure), "has a new subnet that no peer has confirmed",
-        cure: .byHand("connect it to a member; until then its containers get no answers"), hasCheck: false)
+        fix: .byHand("connect it to a member; until then its containers get no answers"), hasCheck: false)
     package static let split = Problem(
         "access-split", .report(13, .warning), "hears a member that follows another admin",
-        cure: .byHand("invite the machines of one admin at the other"))
+        fix: .byHand("invite the machines of one admin at the other"))
     package static let accessWaiting = Problem(
         "access-waiting", .report(17, .warning), "has not received the list of members",
-        cure: .byHand(
+        fix: .byHand(
             "wait until a member is within reach; or run `leasectl invite` on the admin, and paste its line here"),
         causes: [.refused])
     package static let seedsSilent = Problem(
         "seeds-silent", .report(18, .warning), "has had no answer from any of its --join addresses",
-        cure: .byHand("open the port here, there, or in the network between"), causes: [.refused])
+        fix: .byHand("open the port here, there, or in the network between"), causes: [.refused])
     package static let gossipVersion = Problem(
         "gossip-version", .report(19, .warning), "hears a release whose gossip it cannot read",
-        cure: .byHand("upgrade the older of the two"))
+        fix: .byHand("upgrade the older of the two"))
     package static let machineWaiting = Problem(
         "machine-waiting", .doctor(.harmless), "is the admin, and a refused machine has knocked within ten minutes",
-        cure: .byHand("approve it if it is yours"))
+        fix: .byHand("approve it if it is yours"))
     package static let recoveryUnprepared = Problem(
         "recovery-unprepared", .doctor(.harmless), "is the admin, and a fresh machine could not replace it",
-        cure: .byHand("save the recovery line, or upgrade a member"))
+        fix: .byHand("save the recovery line, or upgrade a member"))
     package static let keyUnknown = Problem(
         "key-unknown", .doctor(.harmless), "receives packets that are encrypted with a key that it lacks",
-        cure: .byHand("the log names the sender; give it a token"))
+        fix: .byHand("the log names the sender; give it a token"))
     package static let membersFull = Problem(
         "members-full", .doctor(.harmless),
         "knows more members than the network can need: a node with the key invents them",
-        cure: .byHand("ban the node; rotate the key"))
+        fix: .byHand("ban the node; rotate the key"))
     package static let cloneName = Problem(
-        "clone-name", .doctor(.harmless), "knows two nodes with the same name", cure: .byHand("rename one"))
+        "clone-name", .doctor(.harmless), "knows two nodes with the same name", fix: .byHand("rename one"))
     package static let cloneFingerprint = Problem(
         "clone-fingerprint", .doctor(.harmless), "knows two live nodes that are copies of one image",
-        cure: .byHand(
+        fix: .byHand(
             "create a new machine-id on the copies when their containers may be restarted: they get new subnets"))
     package static let poolLow = Problem(
         "pool-low", .doctor(.harmless), "sees nine tenths of the subnets in use",
-        cure: .byHand("release an unused subnet; forget nodes that are gone for good; create a larger network"))
+        fix: .byHand("release an unused subnet; forget nodes that are gone for good; create a larger network"))
     package static let poolFull = Problem(
         "pool-full", .doctor(.harmless), "sees all subnets in use",
-        cure: .byHand("release an unused subnet; forget nodes that are gone for good; create a larger network"))
+        fix: .byHand("release an unused subnet; forget nodes that are gone for good; create a larger network"))
     package static let versionsDiffer = Problem(
         "versions-differ", .doctor(.harmless), "knows live nodes with different releases",
-        cure: .byHand("upgrade the older ones"))
+        fix: .byHand("upgrade the older ones"))
     package static let conflict = Problem(
         "subnet-conflict", .peers(.warning), "claims the same subnet as another machine",
-        cure: .byHand("wait: one of the two takes another subnet"), hasCheck: false)
+        fix: .byHand("wait: one of the two takes another subnet"), hasCheck: false)
     package static let oldRoster = Problem(
-        "roster-behind", .peers(.warning), "has not applied the latest groups and rules", cure: .doctor, hasCheck: false
+        "roster-behind", .peers(.warning), "has not applied the latest groups and rules", fix: .doctor, hasCheck: false
     )
     package static let ignoresRules = Problem(
         "rules-ignored", .peers(.failure), "has a release that ignores its rules for containers",
-        cure: .byHand("upgrade it to 0.4"), hasCheck: false)
+        fix: .byHand("upgrade it to 0.4"), hasCheck: false)
 
     // MARK: The daemon and its machine
 
     package static let store = Problem(
-        "store", .report(3, .failure), "cannot write its store", cure: .byHand("free space; remount"),
+        "store", .report(3, .failure), "cannot write its store", fix: .byHand("free space; remount"),
         findingID: "store-unwritable")
     package static let storeUnreadable = Problem(
         "store-unreadable", .doctor(.harmless), "has a database that is missing or unreadable",
-        cure: .byHand("restart feltd: it sets the file aside and learns its peers again"))
+        fix: .byHand("restart feltd: it sets the file aside and learns its peers again"))
     package static let storeDamaged = Problem(
-        "store-damaged", .doctor(.harmless), "has a damaged database", cure: .run(.restart))
+        "store-damaged", .doctor(.harmless), "has a damaged database", fix: .run(.restart))
     package static let storeSlow = Problem(
         "store-slow", .doctor(.harmless), "has waited a second or more for its disk",
-        cure: .byHand("check whether the flash is worn out"))
+        fix: .byHand("check whether the flash is worn out"))
     package static let storeBusy = Problem(
         "store-busy", .doctor(.harmless), "makes more than two transactions a second",
-        cure: .run("\(.leasectl) events --since 5m", note: "stop what keeps changing the cluster"))
+        fix: .run("\(.leasectl) events --since 5m", note: "stop what keeps changing the cluster"))
     package static let settingTolerated = Problem(
         "setting-tolerated", .doctor(.harmless), "runs with a wrong setting that a new machine would refuse",
-        cure: .byHand("correct the setting and restart feltd"))
+        fix: .byHand("correct the setting and restart feltd"))
     package static let clockUnset = Problem(
         "clock-unset", .doctor(.harmless), "has a wall clock that is before 2020",
-        cure: .run("timedatectl set-ntp true", note: "without Internet: timedatectl set-time 'YYYY-MM-DD HH:MM'"))
+        fix: .run("timedatectl set-ntp true", note: "without Internet: timedatectl set-time 'YYYY-MM-DD HH:MM'"))
     package static let programTooOld = Problem(
         "program-too-old", .doctor(.needsRuntime),
-        "has a kernel, nft, systemd or runtime that is older than Felt needs", cure: .byHand("upgrade it"))
+        "has a kernel, nft, systemd or runtime that is older than Felt needs", fix: .byHand("upgrade it"))
     package static let unknown = Problem(
-        "unknown", .report(0, .failure), "has a problem that this release does not know", cure: .doctor, hasCheck: false
+        "unknown", .report(0, .failure), "has a problem that this release does not know", fix: .doctor, hasCheck: false
     )
     package static let unknownWarning = Problem(
-        "unknown-warning", .report(20, .warning), "has a minor problem that this release does not know", cure: .doctor,
+        "unknown-warning", .report(20, .warning), "has a minor problem that this release does not know", fix: .doctor,
         hasCheck: false)
 
     // MARK: The kernel
 
     package static let dataplane = Problem(
         "dataplane", .report(4, .failure), "cannot set up its routes or firewall",
-        cure: .byHand("read the message; remove the device that is in the way; install or upgrade the program"),
+        fix: .byHand("read the message; remove the device that is in the way; install or upgrade the program"),
         causes: [.addressLost], findingID: "dataplane-refused")
     package static let unenforced = Problem(
         "rules-unenforced", .report(5, .failure), "cannot enforce the allow rules",
-        cure: .byHand("install or repair `nft`"), findingID: "access-unenforced")
+        fix: .byHand("install or repair `nft`"), findingID: "access-unenforced")
     package static let kernelMissing = Problem(
-        "kernel-missing", .form(of: .dataplane), "lacks an entry in its kernel", cure: .run(.restart))
+        "kernel-missing", .form(of: .dataplane), "lacks an entry in its kernel", fix: .run(.restart))
     package static let kernelStale = Problem(
-        "kernel-stale", .form(of: .dataplane), "has an entry in its kernel that should be gone", cure: .run(.restart))
+        "kernel-stale", .form(of: .dataplane), "has an entry in its kernel that should be gone", fix: .run(.restart))
     package static let kernelDiffers = Problem(
-        "kernel-differs", .form(of: .dataplane), "has a wrong entry in its kernel", cure: .run(.restart))
+        "kernel-differs", .form(of: .dataplane), "has a wrong entry in its kernel", fix: .run(.restart))
     package static let forwarding = Problem(
         "forwarding-off", .report(14, .failure), "does not forward its containers' packets",
-        cure: .run("\(.up) --forward-containers", note: "without systemd, add the flag where you start feltd"),
+        fix: .run("\(.up) --forward-containers", note: "without systemd, add the flag where you start feltd"),
         findingID: "ip-forward")
     package static let addressLost = Problem(
         "address-lost", .report(21, .failure), "has lost the address at which the others reach it",
-        cure: .byHand("bring its network up again"))
+        fix: .byHand("bring its network up again"))
     package static let routeMissing = Problem(
         "route-missing", .report(22, .warning), "has no route to a machine beyond its LAN",
-        cure: .byHand("bring its network up again"), causes: [.addressLost])
+        fix: .byHand("bring its network up again"), causes: [.addressLost])
     package static let conntrackFull = Problem(
         "conntrack-full", .report(23, .failure), "has filled 95 % of its table of tracked connections",
-        cure: .byHand("raise `net.netfilter.nf_conntrack_max`, or stop the program that fills it"))
+        fix: .byHand("raise `net.netfilter.nf_conntrack_max`, or stop the program that fills it"))
     package static let hiddenSubnet = Problem(
         "hidden-subnet", .report(24, .failure), "has a route that leads away from its own containers",
-        cure: .byHand("remove it"))
+        fix: .byHand("remove it"))
     package static let hiddenByRule = Problem(
         "hidden-by-rule", .form(of: .hiddenSubnet), "has a routing rule that leads away from its own containers",
-        cure: .byHand("a rule for the cluster's network before it"),
+        fix: .byHand("a rule for the cluster's network before it"),
         causes: [.hiddenSubnet, .forwarding, .containersCut], findingID: "forward-lost")
     package static let overlapRoute = Problem(
         "overlap-route", .report(25, .failure), "has a route that hides a part of the cluster's network",
-        cure: .byHand("remove it, unless the machine or its containers need it; or move one of the networks"))
+        fix: .byHand("remove it, unless the machine or its containers need it; or move one of the networks"))
     package static let overlapUnused = Problem(
         "overlap-unused", .doctor(.harmless), "has a route to a part of the cluster's network that no peer holds yet",
-        cure: overlapRoute.cure, findingID: "overlap-route")
+        fix: overlapRoute.fix, findingID: "overlap-route")
     package static let overlapAddress = Problem(
         "overlap-address", .form(of: .overlapRoute), "has an address in the cluster's network",
-        cure: .byHand("remove it, unless the machine or its containers need it; or move one of the networks"))
+        fix: .byHand("remove it, unless the machine or its containers need it; or move one of the networks"))
     package static let rpFilter = Problem(
         "rp-filter", .doctor(.effectOnly),
         "has a strict reverse path filter, and packets may return by another interface",
-        cure: .byHand("`--fix` makes it loose"))
+        fix: .byHand("`--fix` makes it loose"))
     package static let mtuDevice = Problem(
         "mtu-device", .doctor(.effectOnly), "has a tunnel whose MTU does not fit the interface below it",
-        cure: .byHand("restart feltd"))
+        fix: .byHand("restart feltd"))
     package static let forwardDrop = Problem(
-        "forward-drop", .report(45, .failure), "has a firewall rule that drops containers' packets", cure: .doctor)
+        "forward-drop", .report(45, .failure), "has a firewall rule that drops containers' packets", fix: .doctor)
     package static let connectionsRefused = Problem(
         "connections-refused", .report(48, .warning),
-        "has a firewall that keeps dropping some of its containers' connections, which may be intended", cure: .doctor,
+        "has a firewall that keeps dropping some of its containers' connections, which may be intended", fix: .doctor,
         causes: [.forwardDrop], hasCheck: false)
     package static let ruleSkipped = Problem(
         "rule-skipped", .report(46, .warning), "has a rule in iptables' chains that feltd can neither copy nor follow",
-        cure: .run("\(.leasectl) status", note: "it names the rule"), hasCheck: false)
+        fix: .run("\(.leasectl) status", note: "it names the rule"), hasCheck: false)
     package static let forwardLost = Problem(
         "forward-lost", .doctor(.needsPackets), "loses containers' packets, but not by a rule of iptables or for IP",
-        cure: .byHand(
+        fix: .byHand(
             "add a routing rule that precedes a VPN's; without one, look for a drop in nftables' `netdev` or in tc"),
         causes: [.forwarding, .containersCut])
     package static let checksumErrors = Problem(
         "checksum-errors", .doctor(.pastOnly), "receives wrong checksums, as some network cards make inside VXLAN",
-        cure: .byHand("switch off the offload on the sender"))
+        fix: .byHand("switch off the offload on the sender"))
 
     // MARK: IPv6
 
     package static let ipv6Unusable = Problem(
         "ipv6-unusable", .report(26, .failure), "has --ipv6, but IPv6 is not set up or the MTU is too small",
-        cure: .run(.restart, note: "after correcting that"))
+        fix: .run(.restart, note: "after correcting that"))
     package static let ipv6Forward = Problem(
         "ipv6-forward", .report(27, .failure), "does not forward IPv6",
-        cure: .readLog.noting("remove the cause that it names"))
+        fix: .readLog.noting("remove the cause that it names"))
     package static let ipv6Bridge = Problem(
         "ipv6-bridge", .report(28, .warning), "gives its containers only IPv4",
-        cure: .byHand("`leasectl network RUNTIME`"), causes: [.containersCut])
+        fix: .byHand("`leasectl network RUNTIME`"), causes: [.containersCut])
     package static let ipv6AcceptRA = Problem(
         "ipv6-accept-ra", .doctor(.effectOnly), "ignores its router's advertisements, because it forwards",
-        cure: .byHand("`--fix` sets `accept_ra` to 2"))
+        fix: .byHand("`--fix` sets `accept_ra` to 2"))
     package static let ipv6ForwardDrop = Problem(
         "ipv6-forward-drop", .doctor(.needsPackets), "reaches a peer over IPv6, but its containers do not",
-        cure: .byHand("accept packets within the cluster's IPv6 network in your forward chain"),
+        fix: .byHand("accept packets within the cluster's IPv6 network in your forward chain"),
         causes: [.containersCut])
     package static let ipv6Lost = Problem(
         "ipv6-lost", .doctor(.needsPackets), "reaches a peer's containers only over IPv4",
-        cure: .byHand("run doctor there; then check the firewalls, and the path's MTU"))
+        fix: .byHand("run doctor there; then check the firewalls, and the path's MTU"))
 
     // MARK: Paths
 
     package static let noPath = Problem(
-        "no-path", .report(7, .failure), "has no path to some machines", cure: .byHand("as feltd says for that path"),
+        "no-path", .report(7, .failure), "has no path to some machines", fix: .byHand("as feltd says for that path"),
         causes: [.unenforced, .addressLost, .overlapRoute], findingID: "path-none")
     package static let publicIPMissing = Problem(
         "public-ip-missing", .report(47, .warning), "is called by other sites, but lacks --public-ip",
-        cure: .byHand("give it `--public-ip`, with the address or name at which they call it"))
+        fix: .byHand("give it `--public-ip`, with the address or name at which they call it"))
     package static let pathNAT = Problem(
         "path-nat", .form(of: .noPath), "is behind NAT, or its peer is, which VXLAN and plain routes cannot pass",
-        cure: .byHand("`--backend wireguard` on all machines"), causes: [.unenforced])
+        fix: .byHand("`--backend wireguard` on all machines"), causes: [.unenforced])
     package static let pathDiverted = Problem(
         "path-diverted", .form(of: .noPath), "has a routing rule that takes the containers' packets, or its peer has",
-        cure: .byHand("a rule for the cluster's network before it"), causes: [.unenforced])
+        fix: .byHand("a rule for the cluster's network before it"), causes: [.unenforced])
     package static let peerSkipped = Problem(
         "peer-skipped", .form(of: .noPath), "gives a peer no route, for example because host-gw needs one LAN",
-        cure: .byHand("one LAN, or `--backend wireguard`; `leasectl trace` explains other causes"))
+        fix: .byHand("one LAN, or `--backend wireguard`; `leasectl trace` explains other causes"))
     package static let vxlanBlocked = Problem(
         "vxlan-blocked", .form(of: .noPath), "gets no answer from the VXLAN device of a peer that is up",
-        cure: .byHand("open the port here, there, or in the network between"))
+        fix: .byHand("open the port here, there, or in the network between"))
     package static let vxlanClosed = Problem(
-        "vxlan-closed", .form(of: .noPath), "has a peer without a VXLAN device", cure: .byHand("restart feltd there"))
+        "vxlan-closed", .form(of: .noPath), "has a peer without a VXLAN device", fix: .byHand("restart feltd there"))
     package static let wireGuardBlocked = Problem(
         "wireguard-blocked", .form(of: .noPath), "gets no answer from the WireGuard device of a peer that is up",
-        cure: .byHand("open the port here, there, or in the network between"))
+        fix: .byHand("open the port here, there, or in the network between"))
     package static let wireGuardClosed = Problem(
         "wireguard-closed", .form(of: .noPath), "has a peer without a WireGuard device",
-        cure: .byHand("restart feltd there"))
+        fix: .byHand("restart feltd there"))
     package static let wireGuardSilent = Problem(
         "wireguard-silent", .doctor(.harmless),
         "sends unencrypted to a peer that offers WireGuard, and does not answer there",
-        cure: .byHand("open the UDP port on the firewalls between"))
+        fix: .byHand("open the UDP port on the firewalls between"))
     package static let oneWay = Problem(
         "one-way", .doctor(.harmless), "has not heard a peer for long that others hear, or only through a relay",
-        cure: .byHand("open the port here, there, or in the network between"))
+        fix: .byHand("open the port here, there, or in the network between"))
     package static let testPacketLost = Problem(
         "test-packet-lost", .doctor(.needsPackets), "gets none of a peer's test packets to its containers",
-        cure: .byHand(
+        fix: .byHand(
             "over a plain route, open the firewall between the machines or add WireGuard; otherwise run doctor on the peer"
         ))
     package static let packetLoss = Problem(
         "packet-loss", .doctor(.needsPackets), "gets no answer to more than a tenth of its pings to a peer",
-        cure: .byHand("look for a faulty or overloaded link; a smaller MTU does not help"))
+        fix: .byHand("look for a faulty or overloaded link; a smaller MTU does not help"))
     package static let mtuPath = Problem(
         "mtu-path", .doctor(.needsPackets), "reaches a peer only with small packets, and feltd cannot measure the path",
-        cure: .byHand("set a smaller MTU on both machines"))
+        fix: .byHand("set a smaller MTU on both machines"))
 
     // MARK: Machines that do not answer
 
     package static let down = Problem(
         "down", .peers(.warning), "does not answer",
-        cure: .byHand(
+        fix: .byHand(
             "switch it on, or join it at its new address; after three days, doctor also says how to give it up"),
         causes: [.addressLost], findingID: "peer-unreachable")
     package static let unanswered = Problem(
-        "unanswered", .peers(.failure), "counts as alive, but did not report", cure: .doctor, hasCheck: false)
+        "unanswered", .peers(.failure), "counts as alive, but did not report", fix: .doctor, hasCheck: false)
     package static let daemonDown = Problem(
         "daemon-down", .form(of: .down), "has a feltd that is not running, or does not answer",
-        cure: .byHand("start it; on a machine that belongs to no cluster yet, paste a member's join line instead"))
+        fix: .byHand("start it; on a machine that belongs to no cluster yet, paste a member's join line instead"))
     package static let peerDaemonDown = Problem(
         "peer-daemon-down", .form(of: .down),
         "has a peer that is up with feltd's port closed, or that answers only through the tunnel",
-        cure: .byHand("start feltd there"))
+        fix: .byHand("start feltd there"))
     package static let gossipBlocked = Problem(
         "gossip-blocked", .form(of: .down), "does not hear a peer's feltd: a firewall drops its packets, or it hangs",
-        cure: .byHand("open the port here, there, or in the network between; or restart feltd there"),
+        fix: .byHand("open the port here, there, or in the network between; or restart feltd there"),
         causes: [.split, .accessWaiting])
     package static let udpBlocked = Problem(
         "udp-blocked", .form(of: .down), "exchanges pings with other sites, but no UDP",
-        cure: .byHand("let UDP out of this site, or into theirs; or use another uplink"))
+        fix: .byHand("let UDP out of this site, or into theirs; or use another uplink"))
 
     // MARK: Containers
 
     package static let containersStale = Problem(
         "containers-stale", .report(29, .failure), "has containers in a subnet that it does not hold",
-        cure: .byHand("take the subnet back, or restart them"))
+        fix: .byHand("take the subnet back, or restart them"))
     package static let containersCut = Problem(
         "containers-cut", .report(30, .failure),
         "has no route to its containers: their bridge is down or gone, or has lost its address or its route",
-        cure: .byHand("set up the bridge again"), causes: [.hiddenSubnet, .guestAddressTaken])
+        fix: .byHand("set up the bridge again"), causes: [.hiddenSubnet, .guestAddressTaken])
     package static let containerRoute = Problem(
         "container-route", .doctor(.insideContainer),
         "has a container without a route to the cluster, or that sends there from another network",
-        cure: .byHand("add the route; rename the other network"))
+        fix: .byHand("add the route; rename the other network"))
     package static let containerRPFilter = Problem(
         "container-rp-filter", .doctor(.insideContainer),
         "has a container with several addresses, of which a strict rp_filter lets only one work",
-        cure: .byHand("loosen it; make the other networks `internal`"))
+        fix: .byHand("loosen it; make the other networks `internal`"))
     package static let containerDNS = Problem(
         "container-dns", .doctor(.insideContainer), "resolves a name that one of its containers does not",
-        cure: .byHand("restart it; name a server with `docker run --dns`"))
+        fix: .byHand("restart it; name a server with `docker run --dns`"))
     package static let containerNameShadowed = Problem(
         "container-name-shadowed", .doctor(.insideContainer),
         "has a Compose project in which a service's name leads to a container outside it",
-        cure: .byHand("remove the search domain, or rename one of the two"))
+        fix: .byHand("remove the search domain, or rename one of the two"))
     package static let networkMissing = Problem(
         "network-missing", .doctor(.needsRuntime), "has lost the network that `leasectl network` made",
-        cure: .byHand("`leasectl network RUNTIME`"))
+        fix: .byHand("`leasectl network RUNTIME`"))
     package static let cniPluginMissing = Problem(
         "cni-plugin-missing", .doctor(.needsRuntime), "lacks a plugin that a CNI configuration for its subnet names",
-        cure: .byHand("install the plugins, or name their folder in `CNI_PATH`"))
+        fix: .byHand("install the plugins, or name their folder in `CNI_PATH`"))
     package static let cniVersion = Problem(
         "cni-version", .doctor(.needsRuntime), "has plugins that do not know the `cniVersion` of that configuration",
-        cure: .byHand("change it to 0.4.0"))
+        fix: .byHand("change it to 0.4.0"))
     package static let cniNoIPTables = Problem(
         "cni-no-iptables", .doctor(.needsRuntime), "lacks the iptables with which the bridge plugin masquerades",
-        cure: .byHand("install iptables"))
+        fix: .byHand("install iptables"))
     package static let overlapDocker = Problem(
         "overlap-docker", .doctor(.needsRuntime), "has a Docker that assigns addresses from the cluster's network",
-        cure: .byHand("configure other pools"))
+        fix: .byHand("configure other pools"))
     package static let overlapPodman = Problem(
         "overlap-podman", .doctor(.needsRuntime), "has a podman that assigns addresses from the cluster's network",
-        cure: .byHand("configure other pools"))
+        fix: .byHand("configure other pools"))
 
     // MARK: Other programs
 
     package static let flannelFile = Problem(
         "flannel-file", .doctor(.harmless), "has a later flannel that writes its subnet file",
-        cure: .byHand("give one of the two another file"))
+        fix: .byHand("give one of the two another file"))
     package static let flannelDevice = Problem(
         "flannel-device", .doctor(.harmless), "has a later flannel that shares its VXLAN device",
-        cure: .byHand("give flannel another VNI or backend"))
+        fix: .byHand("give flannel another VNI or backend"))
     package static let flannelNetwork = Problem(
         "flannel-network", .doctor(.harmless), "has a later flannel that overlaps the cluster's network",
-        cure: .byHand("give flannel another network"))
+        fix: .byHand("give flannel another network"))
     package static let udevMACPolicy = Problem(
         "udev-mac-policy", .doctor(.harmless), "has a udev that would give the VXLAN device another MAC address",
-        cure: .byHand("`--fix`: /etc/systemd/network/10-felt.link"))
+        fix: .byHand("`--fix`: /etc/systemd/network/10-felt.link"))
     package static let networkdDevice = Problem(
         "networkd-device", .doctor(.harmless), "lets systemd-networkd manage Felt's device",
-        cure: .byHand("`--fix`: /etc/systemd/network/10-felt.network"))
+        fix: .byHand("`--fix`: /etc/systemd/network/10-felt.network"))
     package static let networkdRoutes = Problem(
         "networkd-routes", .doctor(.harmless), "lets systemd-networkd remove Felt's routes when it restarts",
-        cure: .byHand("`--fix`: /etc/systemd/networkd.conf.d/50-felt.conf"))
+        fix: .byHand("`--fix`: /etc/systemd/networkd.conf.d/50-felt.conf"))
     package static let networkManagerDevice = Problem(
         "networkmanager-device", .doctor(.harmless), "lets NetworkManager manage Felt's device",
-        cure: .byHand("`--fix`: /etc/NetworkManager/conf.d/50-felt.conf"))
+        fix: .byHand("`--fix`: /etc/NetworkManager/conf.d/50-felt.conf"))
     package static let dhcpcdDevice = Problem(
         "dhcpcd-device", .doctor(.harmless), "lets dhcpcd configure Felt's device",
-        cure: .byHand("`--fix`: `denyinterfaces` in /etc/dhcpcd.conf"))
+        fix: .byHand("`--fix`: `denyinterfaces` in /etc/dhcpcd.conf"))
 
     // MARK: Names
 
     package static let names = Problem(
-        "names", .report(6, .warning), "cannot serve all names", cure: .byHand("correct what `leasectl names` reports"),
+        "names", .report(6, .warning), "cannot serve all names", fix: .byHand("correct what `leasectl names` reports"),
         findingID: "names-skipped", hasCheck: false)
     package static let namesNoDnsmasq = Problem(
         "names-no-dnsmasq", .report(31, .failure), "has no dnsmasq that can answer for names",
-        cure: .byHand("install or upgrade it, or use `--no-names`"), group: .names)
+        fix: .byHand("install or upgrade it, or use `--no-names`"), group: .names)
     package static let namesNotDiverted = Problem(
         "names-not-diverted", .report(32, .failure), "cannot lead queries for names to dnsmasq",
-        cure: .byHand("see feltd's log; accept diverted queries in your firewall"), causes: [.namesNoDnsmasq],
+        fix: .byHand("see feltd's log; accept diverted queries in your firewall"), causes: [.namesNoDnsmasq],
         group: .names)
     package static let namesUnanswered = Problem(
         "names-unanswered", .report(33, .failure), "has a dnsmasq that does not answer for names",
-        cure: .byHand("restart `felt-dns`"), causes: [.namesNoDnsmasq, .namesNotDiverted], group: .names)
+        fix: .byHand("restart `felt-dns`"), causes: [.namesNoDnsmasq, .namesNotDiverted], group: .names)
     package static let namesNoNameserver = Problem(
         "names-no-nameserver", .report(34, .failure),
         "has no route to any server in resolv.conf, so it sends no query for names",
-        cure: .run("echo nameserver 127.0.0.1 >>/etc/resolv.conf", note: "it must be among the first three"),
+        fix: .run("echo nameserver 127.0.0.1 >>/etc/resolv.conf", note: "it must be among the first three"),
         group: .names)
     package static let namesWatcherDown = Problem(
         "names-watcher-down", .report(35, .failure),
         "does not publish its containers' names, so rules for them open nothing",
-        cure: .byHand("start `felt-names@RUNTIME`"), group: .names)
+        fix: .byHand("start `felt-names@RUNTIME`"), group: .names)
     package static let namesSkipped = Problem(
         "names-skipped", .report(36, .failure), "cannot read or write a file with names",
-        cure: .byHand("correct what `leasectl names` reports"), group: .names)
+        fix: .byHand("correct what `leasectl names` reports"), group: .names)
     package static let namesLabelShared = Problem(
         "names-label-shared", .doctor(.harmless), "knows two machines whose names are equal up to the first dot",
-        cure: .byHand("rename one"))
+        fix: .byHand("rename one"))
 
     // MARK: Metered uplinks
 
     package static let notSparing = Problem(
         "metered-without-contact", .report(15, .warning),
         "has --metered without effect, and uses its uplink like any other",
-        cure: .byHand("add WireGuard; give a member a public address"))
+        fix: .byHand("add WireGuard; give a member a public address"))
     package static let overBudget = Problem(
         "metered-over-budget", .report(44, .warning), "is metered, and uses more than its budget of 1 MB a day",
-        cure: .run("\(.leasectl) status", note: "it names the cause"), hasCheck: false)
+        fix: .run("\(.leasectl) status", note: "it names the cause"), hasCheck: false)
     package static let meteredEarlierRelease = Problem(
         "metered-earlier-release", .doctor(.harmless),
-        "is metered, and machines with an earlier release keep pinging it", cure: .byHand("upgrade them"))
+        "is metered, and machines with an earlier release keep pinging it", fix: .byHand("upgrade them"))
     package static let meteredPeerBusy = Problem(
         "metered-peer-busy", .doctor(.harmless),
         "is metered, and a peer lacks WireGuard or has `--wireguard-port`, so their path cannot be idle",
-        cure: .byHand("add WireGuard there, without that flag"))
+        fix: .byHand("add WireGuard there, without that flag"))
 
     // MARK: Devices and clients
 
     package static let guests = Problem(
-        "guests", .report(16, .warning), "has a problem with its devices or clients", cure: .doctor, hasCheck: false)
+        "guests", .report(16, .warning), "has a problem with its devices or clients", fix: .doctor, hasCheck: false)
     package static let guestsUnserved = Problem(
         "guests-unserved", .report(37, .failure), "cannot serve its devices or clients",
-        cure: .byHand("as the finding says"), group: .guests)
+        fix: .byHand("as the finding says"), group: .guests)
     package static let guestSuspended = Problem(
         "guest-suspended", .report(38, .failure), "has suspended some of its devices or clients after a restore",
-        cure: .byHand("resume or remove them"), group: .guests)
+        fix: .byHand("resume or remove them"), group: .guests)
     package static let clientOutdated = Problem(
         "client-outdated", .report(39, .failure), "has a client that needs a new configuration",
-        cure: .byHand("remove and add the client"), group: .guests)
+        fix: .byHand("remove and add the client"), group: .guests)
     package static let deviceSilent = Problem(
         "device-silent", .report(40, .warning), "has a device that does not answer on its LAN",
-        cure: .byHand("turn it on; reserve its address"))
+        fix: .byHand("turn it on; reserve its address"))
     package static let deviceMoved = Problem(
         "device-moved", .report(41, .failure), "has lost its way to a device",
-        cure: .byHand("add it again"), group: .guests)
+        fix: .byHand("add it again"), group: .guests)
     package static let deviceUnforwarded = Problem(
         "device-unforwarded", .report(42, .failure), "does not forward on the interface of a device",
-        cure: .byHand("turn it on for that interface"), group: .guests)
+        fix: .byHand("turn it on for that interface"), group: .guests)
     package static let guestAddressTaken = Problem(
         "guest-address-taken", .report(43, .failure), "has a container with the address of a device or client",
-        cure: .byHand("`leasectl network`; give it another address"), group: .guests)
+        fix: .byHand("`leasectl network`; give it another address"), group: .guests)
     package static let deviceBlocked = Problem(
         "device-blocked", .doctor(.needsPackets), "has another firewall that drops packets to a device",
-        cure: .byHand("accept the connections that feltd translates; it limits them to the device's services"))
+        fix: .byHand("accept the connections that feltd translates; it limits them to the device's services"))
 
     package static let all: [Problem] = [
         .notReady, .noSubnet, .departed, .refused, .banned, .trustsRemoved, .refusesRoster, .alone, .split,

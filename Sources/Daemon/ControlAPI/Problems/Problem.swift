@@ -35,8 +35,8 @@ package final class Problem: Sendable {
     package let source: Source
     /// Completes a sentence that begins with the machine's name.
     package let text: String
-    /// The kind of cure. doctor prints it as it is, unless the exact command depends on the machine.
-    package let cure: Cure
+    /// The kind of fix. doctor prints it as it is, unless the exact command depends on the machine.
+    package let fix: Fix
     /// The problems from which this one follows. While a machine has one of them, this one is not shown.
     package let causes: [Problem]
     /// The `id` in doctor's output.
@@ -47,13 +47,13 @@ package final class Problem: Sendable {
     private let group: Problem?
 
     init(
-        _ name: String, _ source: Source, _ text: String, cure: Cure, causes: [Problem] = [],
+        _ name: String, _ source: Source, _ text: String, fix: Fix, causes: [Problem] = [],
         findingID: String? = nil, hasCheck: Bool = true, group: Problem? = nil
     ) {
         self.name = name
         self.source = source
         self.text = text
-        self.cure = cure
+        self.fix = fix
         self.causes = causes
         self.findingID = findingID ?? name
         self.hasCheck = hasCheck

@@ -76,7 +76,7 @@ package struct PathReporter {
             let isLocal = node == gossip.nodeID
             guard let record = isLocal ? gossip.ledger?.own : gossip.ledger?.table[node]?.record else { return nil }
             var end = PathWords.End(record: record, name: name, isLocal: isLocal)
-            // Only a cure needs the addresses.
+            // Only a fix needs the addresses.
             guard finding.state.kind == .missing else { return end }
             end.sshAddress = sshAddress(of: node)
             end.machineAddress = gossip.machineAddress(of: node)

@@ -4,7 +4,7 @@ internal import DataPath
 internal import Dataplane
 internal import LeaseLedger
 
-/// Describes a `PathFinding`, and names the command that leads to its cure. The finding may be this node's or a peer's.
+/// Describes a `PathFinding`, and names the command that leads to its fix. The finding may be this node's or a peer's.
 ///
 /// Root pastes the commands, so they contain no text that a peer has chosen, except a harmless name in a comment.
 struct PathWords {
@@ -33,7 +33,7 @@ struct PathWords {
         var info = PathInfo(finding.state.kind, cause: cause, message: message)
         info.fault = finding.isFault
         info.side = finding.side.map { $0 == .here ? .here : .there }
-        info.cure = cure
+        info.cure = fix
         info.fix = info.cure?.text(for: OperatorShell(instance: instance))
         info.via = finding.state == .relayed ? relayName : nil
         info.tunnel = finding.tunnel.map { BackendName(rawValue: $0.tunnelLabel) }
@@ -113,7 +113,7 @@ struct PathWords {
         return "both are running, but \(finding.isEncrypted ? "WireGuard" : "VXLAN") packets (UDP port \(port)) \(loss)"
     }
 
-    private var cure: Cure? {
+    private var fix: Fix? {
         switch finding.state {
         case .unprovenLink:
             on(here, .run("modprobe wireguard", note: "on both machines, with Linux 5.6 or later; then restart feltd"))
@@ -136,7 +136,7 @@ struct PathWords {
 
     private var relayID: String { finding.relay?.short ?? "" }
 
-    private func addWireGuard(where place: Wording) -> Cure {
+    private func addWireGuard(where place: Wording) -> Fix {
         guard there.record.instance == .unnamed else { return .byHand("\(.upByHand) --backend wireguard \(place)") }
         return on(here, .run("\(.up) --backend wireguard", note: place))
     }
@@ -148,9 +148,9 @@ struct PathWords {
         return other.machineAddress.map { " --from \($0)" } ?? ""
     }
 
-    private func on(_ machine: End, _ cure: Cure) -> Cure {
-        guard !machine.isLocal else { return cure }
+    private func on(_ machine: End, _ fix: Fix) -> Fix {
+        guard !machine.isLocal else { return fix }
         let host = machine.sshAddress?.description
-        return cure.on(Cure.Peer(node: machine.name, host: host, instance: machine.record.instance.name))
+        return fix.on(Fix.Peer(node: machine.name, host: host, instance: machine.record.instance.name))
     }
 }

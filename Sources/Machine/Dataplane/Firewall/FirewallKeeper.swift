@@ -22,7 +22,7 @@ package struct FirewallKeeper {
     private var swept: Set<IPFamily> = []
     /// What is weaker than planned although the last check succeeded.
     package private(set) var note: String?
-    /// Names a rule of the owner's that Felt's rules cannot stand behind, and the cure.
+    /// Names a rule of the owner's that Felt's rules cannot stand behind, and the fix.
     package private(set) var skippedRule: String?
     /// The tables in which the last check has left `ConnectionCounters`.
     /// Empty if the kernel has refused some of them.

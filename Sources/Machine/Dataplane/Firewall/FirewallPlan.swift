@@ -157,7 +157,7 @@ package struct FirewallReport: Sendable {
     package var guardedGuests: GuestPlan?
     /// What is weaker than planned although the check succeeded.
     package var note: String?
-    /// Names a rule of the owner's that Felt's rules cannot stand behind, and the cure.
+    /// Names a rule of the owner's that Felt's rules cannot stand behind, and the fix.
     package var skippedRule: String?
     /// The tables with `ConnectionCounters`. Those that count a packet first come first.
     package var countingTables: [FirewallTable] = []

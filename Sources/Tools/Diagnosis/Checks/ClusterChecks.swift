@@ -9,11 +9,11 @@ enum ClusterChecks {
             pool.free == 0 ? .poolFull : .poolLow,
             what: "\(pool.used) of \(pool.total) subnets are used, \(pool.free) free",
             why: "If no subnet is free, a new machine gets none, and its containers have no network.",
-            cure: makeRoom(facts))
+            fix: makeRoom(facts))
     }
 
     /// A machine that is absent may only be off, so no command takes its subnet.
-    private static func makeRoom(_ facts: Facts) -> Cure {
+    private static func makeRoom(_ facts: Facts) -> Fix {
         let absent = facts.leases.filter { $0.liveness == .unreachable }
         guard absent.isEmpty else {
             let (forget, place) = facts.authorityText("node \(facts.removalVerb) NODE")
@@ -52,7 +52,7 @@ enum ClusterChecks {
             what: "nodes run different releases: \(words.prefix(4).joined(separator: "; "))"
                 + (words.count > 4 ? "; and \(words.count - 4) more releases" : ""),
             why: "This is normal during an upgrade, but new features work only once all nodes have them.",
-            cure: facts.upgradeFelt(on: older))
+            fix: facts.upgradeFelt(on: older))
     }
 
     static func gossipVersions(_ facts: Facts) -> [Finding] {
@@ -68,7 +68,7 @@ enum ClusterChecks {
                     "\(name ?? "the machine") at \(peer.address) speaks version \(peer.gossipVersion) of Felt's protocol, "
                     + "and this node version \(peer.ownGossipVersion)",
                 why: "Neither node learns of the other's changes until the older release is upgraded.",
-                cure: isPeerOlder ? upgrade : facts.packages.upgradeFelt)
+                fix: isPeerOlder ? upgrade : facts.packages.upgradeFelt)
         }
     }
 
@@ -85,11 +85,11 @@ enum ClusterChecks {
                 .cloneName, subject: name, what: "\(members.count) nodes are called \(name): \(places.listed(4))",
                 why:
                     "The name is ambiguous in commands and rules. One machine may be a copy or a reinstallation of the other.",
-                cure: remedy(named: name, members, facts))
+                fix: remedy(named: name, members, facts))
         }
     }
 
-    private static func remedy(named name: String, _ members: [MemberInfo], _ facts: Facts) -> Cure {
+    private static func remedy(named name: String, _ members: [MemberInfo], _ facts: Facts) -> Fix {
         let live = members.filter { $0.liveness.isLive == true }
         guard live.count > 1, let last = live.max(by: { $0.nodeID < $1.nodeID }) else {
             // Only an earlier installation of the live machine will never come back for sure. Machines of two
@@ -106,16 +106,16 @@ enum ClusterChecks {
             }
             let commands = replaced.map { member -> Wording in "\(.leasectl) node \(facts.removalVerb) \(member.nodeID)"
             }
-            let cure = facts.withAuthority(commands.dropFirst().reduce(commands[0]) { "\($0); \($1)" })
-            guard facts.status?.access != nil else { return cure }
+            let fix = facts.withAuthority(commands.dropFirst().reduce(commands[0]) { "\($0); \($1)" })
+            guard facts.status?.access != nil else { return fix }
             let (succession, place) = facts.authorityText(
                 "node approve \(live[0].nodeID) --replace \(replaced[0].nodeID.short)")
-            return cure.noting(
+            return fix.noting(
                 "to give its subnet, groups and rules to the new machine, also run\(place): \(succession)")
         }
         let other = "\(name)-\(last.nodeID.rawValue.prefix(4))".asShellWord
-        let rename = Cure.run("hostnamectl set-hostname \(other) && \(.restart)", note: "or change its --name")
-        return facts.cure(rename, on: [last])
+        let rename = Fix.run("hostnamectl set-hostname \(other) && \(.restart)", note: "or change its --name")
+        return facts.fix(rename, on: [last])
     }
 
     static func fingerprints(_ facts: Facts) -> [Finding] {
@@ -130,7 +130,7 @@ enum ClusterChecks {
         return machines.sorted { $0[0].nodeID < $1[0].nodeID }.map { machines in
             let nodes = machines.map { "\($0.node) (\($0.nodeID.short))" }
             // systemd-machine-id-setup would take the same ID again, from D-Bus's copy or from the hypervisor.
-            let renew = Cure.run(
+            let renew = Fix.run(
                 "tr -d - </proc/sys/kernel/random/uuid >/etc/machine-id && rm -f /var/lib/dbus/machine-id && \(.restart)",
                 note: facts.status?.access == nil
                     ? "gives it a new subnet: restart its containers then"
@@ -139,7 +139,7 @@ enum ClusterChecks {
                 .cloneFingerprint, subject: nodes[0],
                 what: "\(nodes.count) nodes have one machine identity: \(nodes.listed(4))",
                 why: "They are copies of one image. Felt needs distinct identities to detect a copied state directory.",
-                cure: facts.cure(renew, on: machines.dropFirst().compactMap { live[$0.nodeID] }))
+                fix: facts.fix(renew, on: machines.dropFirst().compactMap { live[$0.nodeID] }))
         }
     }
 
@@ -152,7 +152,7 @@ enum ClusterChecks {
         return Finding(
             .keyUnknown, what: "\(count) packets arrived that are encrypted with a key that this node lacks",
             why: "The sender is an unknown machine that tries to join, or a member with a different or removed key.",
-            cure: .run(
+            fix: .run(
                 "journalctl -u \(.unit) -g datagrams-rejected",
                 note: "names the sender; if it is yours, join it with `\(.leasectl) token`")
         )
@@ -167,7 +167,7 @@ enum ClusterChecks {
             what: "\(facts.members.count) members are known, more than \(pool.total) subnets can need",
             why:
                 "Someone who has the cluster's key is creating fake members. They stay listed until real nodes replace them.",
-            cure: .run(
+            fix: .run(
                 "\(.leasectl) events",
                 note: "shows who; then run\(place) \(ban), and \(.leasectl) key add --generate for a new key"))
     }

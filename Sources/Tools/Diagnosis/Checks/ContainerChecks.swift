@@ -9,20 +9,20 @@ enum ContainerChecks {
             let commands = container.wrongRoutes.map {
                 "nsenter --net=\(container.namespace.asShellWord) ip route replace \($0.network) via \($0.gateway)"
             }
-            let cure = Cure.run(
+            let fix = Fix.run(
                 "\(commands.joined(separator: " && "))", note: "until it restarts; \(lastingRoute(for: container))")
             guard let source = container.wrongRoutes[0].source else {
                 return Finding(
                     .containerRoute, subject: container.name,
                     what: "\(container.title) has no route to \(container.wrongRoutes[0].network)",
-                    why: "It reaches no other machine's containers, and cannot answer them.", cure: cure)
+                    why: "It reaches no other machine's containers, and cannot answer them.", fix: fix)
             }
             let network = container.network(of: source).map { ", on the network \($0.shown)" } ?? ""
             return Finding(
                 .containerRoute, subject: container.name,
                 what: "\(container.title) sends to the cluster from \(source)\(network)",
                 why: "Other containers see this machine's address instead of its own. With strict rp_filter they do "
-                    + "not reach it.", cure: cure)
+                    + "not reach it.", fix: fix)
         }
     }
 
@@ -46,7 +46,7 @@ enum ContainerChecks {
                 .containerRPFilter, subject: container.name,
                 what: "other machines do not reach \(container.title) at \(filtered.map { "\($0.address)" }.listed(4))",
                 why: "It has several networks and answers through one of them, which a strict rp_filter forbids.",
-                cure: .run(
+                fix: .run(
                     "\(script)",
                     note: "lasts until it restarts; to fix it permanently, make its other networks internal"))
         }
@@ -61,11 +61,11 @@ enum ContainerChecks {
                 what:
                     "\(container.title) does not resolve \(container.unresolved ?? "") with its DNS server \(servers)",
                 why: "It finds no other container by name. Docker copies the machine's servers when a container "
-                    + "starts, and there may have been none.", cure: resolverCure(for: container, facts))
+                    + "starts, and there may have been none.", fix: resolverFix(for: container, facts))
         }
     }
 
-    private static func resolverCure(for container: ContainerFacts, _ facts: Facts) -> Cure {
+    private static func resolverFix(for container: ContainerFacts, _ facts: Facts) -> Fix {
         guard let docker = container.docker, !docker.hasOwnServers else {
             return .byHand(
                 "give it a DNS server outside itself, such as the site's: --dns ADDRESS, or its /etc/resolv.conf")
@@ -84,21 +84,21 @@ enum ContainerChecks {
             guard let docker = container.docker, let project = docker.project else { return nil }
             let own = facts.dockerContainers.filter { $0.project == project }
             let services = Set(own.compactMap { $0.service?.lowercased() })
-            func finding(_ service: String, _ other: String, cure: Cure) -> Finding {
+            func finding(_ service: String, _ other: String, fix: Fix) -> Finding {
                 Finding(
                     .containerNameShadowed, subject: container.name,
                     what:
                         "in \(container.title), the name \(service.shown) leads to \(other.shown), outside its project",
-                    why: "Requests for the project's own service go to that container.", cure: cure)
+                    why: "Requests for the project's own service go to that container.", fix: fix)
             }
             if let suffix = facts.names?.status.suffix, container.resolver?.searchesFirst(suffix) == true,
                 let other = facts.names?.all.first(where: { name in
                     services.contains(name.name) && !own.contains { $0.has(name) }
                 })
             {
-                let cure = Cure.byHand(
+                let fix = Fix.byHand(
                     "remove \(suffix) from its dns_search, write other machines' names in full, and recreate it")
-                return finding(other.name, other.fullName, cure: cure)
+                return finding(other.name, other.fullName, fix: fix)
             }
             // Docker searches a container's networks in this order, and takes the first that has the name.
             let ordered = docker.attachments.sorted {
@@ -115,7 +115,7 @@ enum ContainerChecks {
                     continue
                 }
                 return finding(
-                    service, other.name, cure: .byHand("rename one of the two, or ask for the container's full name"))
+                    service, other.name, fix: .byHand("rename one of the two, or ask for the container's full name"))
             }
             return nil
         }

@@ -11,13 +11,13 @@ enum FlannelChecks {
                 .flannelNetwork,
                 what: "flannel has taken a subnet of \(flannels), which overlaps the cluster's network",
                 why: "feltd restores its own routes and its subnet file, so flannel's pods do not work.",
-                cure: .run("rm \(record.asShellWord)", note: "once flannel is removed, or has another network"))
+                fix: .run("rm \(record.asShellWord)", note: "once flannel is removed, or has another network"))
         }
         let ownFile = Files.parent(of: record) + "/lease.env"
         return Finding(
             .flannelFile, what: "flannel has written its network \(flannels) into feltd's subnet file",
             why: "feltd leaves the file to flannel. A runtime that reads it gives containers flannel's addresses.",
-            cure: .run(
+            fix: .run(
                 "\(.up) --subnet-file \(ownFile.asShellWord)", note: "and give that flag to leasectl network, too"))
     }
 
@@ -30,7 +30,7 @@ enum FlannelChecks {
                 why:
                     "The machine connects to flannel's pods on other nodes from Felt's address, and gets no answer. If flannel "
                     + "starts first after a boot, feltd does not start.",
-                cure: .run(
+                fix: .run(
                     "ip address del \(address.text) dev \(address.device.asShellWord)",
                     note: "once flannel has another VNI or backend, such as k3s's --flannel-backend=host-gw"))
         }

@@ -9,7 +9,7 @@ enum GuestChecks {
                 .deviceSilent, subject: device.name,
                 what: "\(device.title) does not answer on \(device.currentInterface.shown)",
                 why: "It is off or unplugged, or DHCP has given it another address.",
-                cure: .byHand(
+                fix: .byHand(
                     """
                     turn it on, and reserve \(device.target) for it in the router. For another address, change \
                     that in: \(device.addition)
@@ -21,7 +21,7 @@ enum GuestChecks {
                 what: "\(device.title) is no longer on the LAN of \(device.currentInterface.shown)",
                 why:
                     "Felt does not send its packets through another interface, where the address may belong to another host.",
-                cure: facts.devices[device.name] == .moved(isReachable: true)
+                fix: facts.devices[device.name] == .moved(isReachable: true)
                     ? .run(device.addition, note: "if that is still the same device")
                     : .byHand("bring that LAN back, or put its new address into: \(device.addition)"))
         }
@@ -36,7 +36,7 @@ enum GuestChecks {
                 .deviceBlocked, subject: name,
                 what: "\(drop.chain) drops \(packets) the device \(name) at \(obstacle.call): \(drop.words)",
                 why: "Containers reach the device only at the ports that this firewall passes both ways.",
-                cure: drop.remedy(forDevicesIn: "\(block)"))
+                fix: drop.remedy(forDevicesIn: "\(block)"))
         }
     }
 
@@ -47,7 +47,7 @@ enum GuestChecks {
                 .deviceUnforwarded, subject: interface, what: "forwarding is off on \(interface.shown)",
                 why: "The kernel drops the answers of the devices there. With forwarding on, this machine also routes "
                     + "for the other hosts of that LAN, unless your firewall prevents it.",
-                cure: .run(
+                fix: .run(
                     "sysctl -w \(setting)",
                     note: """
                         the machine then routes for other hosts on that interface; also change the network manager \
@@ -68,7 +68,7 @@ enum GuestChecks {
                     .guestAddressTaken, subject: name,
                     what: "\(title) has \(address), the address of the guest \(name)",
                     why: "Other machines reach only the guest, and this machine's containers either of the two.",
-                    cure: .byHand(
+                    fix: .byHand(
                         """
                         run leasectl network for its runtime, and give the container an address outside \
                         \(guests.block?.description ?? "the guests' block")
@@ -82,7 +82,7 @@ enum GuestChecks {
             Finding(
                 .clientOutdated, subject: name, what: "the client \(name) needs a new configuration",
                 why: "This machine has another subnet, identity or --client-port than when the client was added.",
-                cure: .run(
+                fix: .run(
                     "\(.leasectl) client remove \(name) && \(.leasectl) client add \(name)",
                     note: "with its previous options; import the printed configuration in its app"))
         }
@@ -98,7 +98,7 @@ enum GuestChecks {
                 .guestSuspended, subject: name, what: "the \(kind) \(name) is suspended",
                 why:
                     "It comes from a backup, and a guest was removed or changed after that was made. This one \(details).",
-                cure: .run(
+                fix: .run(
                     "\(.leasectl) \(kind) resume \(name)",
                     note: "only if you still want it like that; otherwise: \(.leasectl) \(kind) remove \(name)"))
         }
@@ -109,7 +109,7 @@ enum GuestChecks {
         return Finding(
             .guestsUnserved, what: problem,
             why: "This machine may not serve the devices and clients that you expect.",
-            cure: .byHand("do that, and restart feltd"))
+            fix: .byHand("do that, and restart feltd"))
     }
 }
 

@@ -61,7 +61,7 @@ enum IPv6Checks {
                 return Finding(
                     .ipv6Bridge, subject: bridge, what: "\(bridge) has no address of this machine's IPv6 subnet",
                     why: "Its containers have only IPv4.",
-                    cure: runtime.map { Cure.run("\(.leasectl) network \($0)") }
+                    fix: runtime.map { Fix.run("\(.leasectl) network \($0)") }
                         ?? .byHand(
                             "restart its containers, if CNI sets them up; otherwise run: \(.leasectl) network RUNTIME"))
             }
@@ -74,13 +74,13 @@ enum IPv6Checks {
             ? "A forward chain here drops the containers' IPv6 packets, or they lack a route."
             : "This machine's containers reach the others only over IPv4."
         let isCurable = !ipv6.drops.isEmpty && facts.mayOpenIPv6
-        let search = Cure.run(
+        let search = Fix.run(
             "nft list ruleset; ip6tables -S FORWARD",
             note: "in that chain, accept the packets from \(network(facts)) to \(network(facts))")
         return Finding(
             .ipv6ForwardDrop, subject: "\(ipv6.subnet)",
             what: "\(peer) answers this machine over IPv6, but not its containers\(culprit ?? "")",
-            why: why, cure: isCurable ? FirewallDrop.remedy(for: ipv6.drops, facts) : search)
+            why: why, fix: isCurable ? FirewallDrop.remedy(for: ipv6.drops, facts) : search)
     }
 
     static func paths(_ facts: Facts) -> [Finding] {
@@ -90,7 +90,7 @@ enum IPv6Checks {
                 what: "\($0.node) answers at its containers' IPv4 gateway, but not over IPv6",
                 why: "A firewall or a switch drops IPv6, that machine cannot use it now, or the path is too narrow "
                     + "for packets of 1280 bytes.",
-                cure: PathAdvice(facts).search(
+                fix: PathAdvice(facts).search(
                     on: facts.login(to: $0), at: $0.host, isTraced: false,
                     otherwise: """
                         let IPv6 packets of 1280 bytes within \(network(facts)) pass both machines' firewalls \

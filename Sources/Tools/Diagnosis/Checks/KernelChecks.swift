@@ -25,7 +25,7 @@ enum KernelChecks {
             return Finding(
                 .forwarding, subject: interface, what: "forwarding is off on \(interface)",
                 why: "The kernel drops the containers' packets that arrive there.",
-                cure: .run(
+                fix: .run(
                     "sysctl -w \(setting)=1",
                     note: """
                         the machine then routes for other hosts on that interface; also change the network manager \
@@ -39,7 +39,7 @@ enum KernelChecks {
         return Finding(
             .conntrackFull, what: "the kernel tracks \(count) connections, and has room for \(limit)",
             why: "When the table is full, the kernel drops the packets of new connections, also those of containers.",
-            cure: .run(
+            fix: .run(
                 "sysctl -w net.netfilter.nf_conntrack_max=\(min(limit, Int(Int32.max) / 2) * 2)",
                 note: "and in /etc/sysctl.d; conntrack -L shows what fills it"))
     }
@@ -80,7 +80,7 @@ enum KernelChecks {
             what: "\(device.name) has MTU \(device.mtu), \(underlay.name) below it \(underlay.mtu)",
             why:
                 "A full packet and its \(overhead) bytes of \(tunnel.title) do not fit: large transfers hang or are split.",
-            cure: .run(
+            fix: .run(
                 .restart,
                 note: "it follows the interface, unless --mtu is set; doctor on each peer then measures its path again")
         )
@@ -109,7 +109,7 @@ enum BridgeChecks {
             .networkMissing, subject: network.name,
             what: "\(network.runtime) has lost the network \(network.name) that leasectl made",
             why: "Containers that use it cannot start. `network prune` removes it while none of them runs.",
-            cure: .run(
+            fix: .run(
                 "\(.leasectl) network \(network.runtime) --name \(network.name.asShellWord)",
                 note: "if it is no longer wanted: rm \(MadeNetwork.path(beside: facts.store.path).asShellWord)"))
     }
@@ -123,8 +123,8 @@ enum BridgeChecks {
             what: "the kernel has no route to the containers of this machine: "
                 + facts.cutContainers.map(\.description).listed(4),
             why: "Their bridge is down or has lost its address, so they can neither send nor receive packets.",
-            cure: bridge.map {
-                Cure.run(restoring($0, with: "ip address replace \(gateway) dev \($0.asShellWord)", facts))
+            fix: bridge.map {
+                Fix.run(restoring($0, with: "ip address replace \(gateway) dev \($0.asShellWord)", facts))
             }
                 ?? .run(
                     "ip route get \(first)", needsRoot: false,
@@ -143,16 +143,16 @@ enum BridgeChecks {
                     what: "\(gateway.bridge) lacks \(gateway.address), the IPv6 gateway of its containers",
                     why:
                         "A bridge loses this address when it goes down. Its containers can neither send nor receive IPv6 packets.",
-                    cure: .run("\(command(adding: gateway))"))
+                    fix: .run("\(command(adding: gateway))"))
             }
         }
     }
 
     private static func finding(unrouted addresses: [IPv4Address], on device: String, _ facts: Facts) -> Finding {
         let gateway = facts.addresses.first { $0.device == device && addresses.contains(where: $0.block.contains) }
-        var cure = restartingRuntime(of: addresses, facts)
+        var fix = restartingRuntime(of: addresses, facts)
         if let gateway {
-            cure = .run(
+            fix = .run(
                 restoring(device, with: "ip route replace \(gateway.block) dev \(device.asShellWord)", facts),
                 note: "and remove any other bridge with this subnet")
         }
@@ -160,12 +160,12 @@ enum BridgeChecks {
             .containersCut, subject: device,
             what: "no route leads to the containers on \(device): \(addresses.map(\.description).listed(4))",
             why: "Their bridge or its route is gone, or another bridge has the same subnet. They are unreachable.",
-            cure: cure)
+            fix: fix)
     }
 
-    /// The cure for containers that were taken off their bridge, as NetworkManager does when it is turned off. A new
+    /// The fix for containers that were taken off their bridge, as NetworkManager does when it is turned off. A new
     /// container would join the bridge, but only the runtime's start gives that its address back.
-    private static func restartingRuntime(of addresses: [IPv4Address], _ facts: Facts) -> Cure {
+    private static func restartingRuntime(of addresses: [IPv4Address], _ facts: Facts) -> Fix {
         let names = facts.dockerContainers.filter { docker in addresses.contains { docker.has(.v4($0)) } }
             .map(\.name.asShellWord)
         guard !names.isEmpty else {
@@ -199,7 +199,7 @@ enum BridgeChecks {
                 .containersStale, subject: device,
                 what: "containers on \(device) have addresses outside this machine's subnet: " + addresses.listed(4),
                 why: "Their gateway is gone, so they can neither send nor receive packets.",
-                cure: .byHand(
+                fix: .byHand(
                     "recreate these containers in their runtime, so that they get addresses in the current subnet"))
         }
     }
@@ -267,13 +267,13 @@ enum OverlapChecks {
             case .route(let route):
                 return Finding(
                     .hiddenSubnet, subject: route.block.description, what: "the route \(route.text) \(away)", why: why,
-                    cure: .run("ip route del \(route.text)"))
+                    fix: .run("ip route del \(route.text)"))
             case .routingRule:
                 // While feltd runs, the checks that send packets find the rule, and name it.
                 guard !facts.isRunning, let network = facts.network else { return nil }
                 return Finding(
                     .hiddenSubnet, what: "a routing rule \(away)", why: why,
-                    cure: .run("ip rule add pref 1 to \(network) lookup main"))
+                    fix: .run("ip rule add pref 1 to \(network) lookup main"))
             }
         }
     }
@@ -291,7 +291,7 @@ enum OverlapChecks {
             return Finding(
                 toPeers.contains(route) ? .overlapRoute : .overlapUnused, subject: route.block.description,
                 what: "the route \(route.text) lies in the cluster's network \(network)", why: why,
-                cure: .run("ip route del \(route.text)", note: "or \(move)"))
+                fix: .run("ip route del \(route.text)", note: "or \(move)"))
         }
     }
 
@@ -305,14 +305,14 @@ enum OverlapChecks {
                     .containersStale, subject: address.device,
                     what: "\(address.device) has \(address.text), which is not this machine's subnet",
                     why: "The other machines do not reach the containers on it.",
-                    cure: .run("\(.leasectl) network \(runtime)", note: "or the runtime that made \(address.device)"))
+                    fix: .run("\(.leasectl) network \(runtime)", note: "or the runtime that made \(address.device)"))
             }
             if let left = leftContainers(address, facts) { return left }
             return Finding(
                 .overlapAddress, subject: address.device,
                 what: "\(address.device) has \(address.text), in the cluster's network \(network)", why: why,
                 // Without its address a bridge's containers would be cut off, or the machine itself.
-                cure: address.containers > 0 || address.device == facts.underlay?.name
+                fix: address.containers > 0 || address.device == facts.underlay?.name
                     ? .byHand("\(move)")
                     : .run("ip address del \(address.text) dev \(address.device.asShellWord)", note: "or \(move)"))
         }
@@ -332,8 +332,8 @@ enum OverlapChecks {
                 "\(containers) on \(place.device) \(place.containers == 1 ? "uses" : "use") \(subnet), which is not this machine's "
                 + "subnet",
             why: "The other machines do not reach them.",
-            cure: holder.map {
-                Cure.run(
+            fix: holder.map {
+                Fix.run(
                     "\(.leasectl) explain \(subnet)", note: "\($0.node.asShellWord) holds it: recreate the containers")
             } ?? .run("\(.leasectl) reserve self \(subnet)", note: "or recreate them in this machine's subnet"))
     }
@@ -354,28 +354,28 @@ enum OverlapChecks {
                 "\(pool.owner.rawValue) assigns addresses of \(pool.block) (\(pool.file ?? "its default")), in "
                 + "the cluster's network \(network)"
             let (subject, why) = (pool.block.description, "A container network made there hides a peer's subnet.")
-            func finding(cure: Cure) -> Finding { Finding(problem, subject: subject, what: what, why: why, cure: cure) }
+            func finding(fix: Fix) -> Finding { Finding(problem, subject: subject, what: what, why: why, fix: fix) }
             if pool.owner == .docker, pool.settings?["default-address-pools"] != nil,
                 pool.block.prefixLength == facts.subnetLength
             {
                 // This node's former subnet, from `leasectl network docker --compose`.
                 return finding(
-                    cure: .run("\(.leasectl) network docker", note: "then restart Docker and recreate the projects"))
+                    fix: .run("\(.leasectl) network docker", note: "then restart Docker and recreate the projects"))
             }
             if pool.owner == .docker {
                 let remedy = Remedy.file(path: "/etc/docker/daemon.json", contents: dockerSettings(pool, network))
                 let reload = "systemctl restart docker"
                 // Only its owner may change a file that exists.
-                guard pool.settings == nil else { return finding(cure: remedy.cure(reload: reload)) }
+                guard pool.settings == nil else { return finding(fix: remedy.fix(reload: reload)) }
                 return Finding(problem, subject: subject, what: what, why: why, by: remedy, reload: reload)
             }
             if let name = pool.network?.asShellWord {
                 // This node's former subnet, or that of a network that was never removed.
                 if pool.isOfLeasectl {
-                    return finding(cure: .run("\(.leasectl) network podman --name \(name)"))
+                    return finding(fix: .run("\(.leasectl) network podman --name \(name)"))
                 }
                 return finding(
-                    cure: .run(
+                    fix: .run(
                         "podman network rm \(name) && podman network create \(name)",
                         note: "when its containers are stopped")
                 )

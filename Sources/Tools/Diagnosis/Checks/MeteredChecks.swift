@@ -5,7 +5,7 @@ enum MeteredChecks {
     static func contact(_ facts: Facts) -> Finding? {
         guard let uplink = facts.status?.uplink, let obstacle = facts.evidence(of: Detectors.notSparing).first
         else { return nil }
-        let cure: Cure =
+        let fix: Fix =
             switch obstacle {
             case .noWireGuard: .run("\(.up) --backend wireguard", note: "on all machines, with Linux 5.6 or later")
             case .wireGuardPort: .byHand("remove wireguard-port from this machine's settings, and restart feltd")
@@ -18,7 +18,7 @@ enum MeteredChecks {
             }
         return Finding(
             .notSparing, subject: "--metered", what: "--metered has no effect: \(obstacle.words)",
-            why: "This machine keeps all its paths up, like any other.\(cost(uplink))", cure: cure)
+            why: "This machine keeps all its paths up, like any other.\(cost(uplink))", fix: fix)
     }
 
     static func peers(_ facts: Facts) -> [Finding] {
@@ -29,13 +29,13 @@ enum MeteredChecks {
             Finding(
                 .meteredEarlierRelease, subject: names[0],
                 what: "machines with an earlier release keep pinging this one: \(names.listed(8))", why: why,
-                cure: .byHand("install this release on \(names.listed(8))"))
+                fix: .byHand("install this release on \(names.listed(8))"))
         }
         let others = uplink.peersWithoutWireGuard.map { names in
             Finding(
                 .meteredPeerBusy, subject: names[0],
                 what: "paths cannot be idle without WireGuard on gossip's port, which these lack: \(names.listed(8))",
-                why: why, cure: .byHand("start feltd there with --backend wireguard, and without --wireguard-port"))
+                why: why, fix: .byHand("start feltd there with --backend wireguard, and without --wireguard-port"))
         }
         return [earlier, others].compactMap(\.self)
     }

@@ -10,23 +10,23 @@ enum NameChecks {
         if let problem = facts.evidence(of: Detectors.namesNoDnsmasq).first {
             return Finding(
                 .namesNoDnsmasq, what: problem, why: why,
-                cure: facts.packages.install(.dnsmasq, then: restart).noting(
+                fix: facts.packages.install(.dnsmasq, then: restart).noting(
                     "\(Requirement.dnsmasq.oldest) or later; or give feltd --no-names"))
         }
         if let problem = facts.evidence(of: Detectors.namesNotDiverted).first {
-            let cure =
+            let fix =
                 names.status.missingModule.map {
-                    Cure.run("modprobe \($0.asShellWord)", note: "or install a kernel that has it")
+                    Fix.run("modprobe \($0.asShellWord)", note: "or install a kernel that has it")
                 }
                 ?? .run("journalctl -u \(.unit)", note: "the kernel needs NAT and conntrack zones")
             return Finding(
                 .namesNotDiverted, what: "queries for \(names.status.suffix) cannot be diverted: \(problem)",
-                why: why, cure: cure.noting("or give feltd --no-names"))
+                why: why, fix: fix.noting("or give feltd --no-names"))
         }
         if let name = facts.evidence(of: Detectors.namesUnanswered).first {
             return Finding(
                 .namesUnanswered, subject: name, what: "dnsmasq does not answer for \(name)", why: why,
-                cure: .run(restart, note: "without systemd: \(.leasectl) names serve"))
+                fix: .run(restart, note: "without systemd: \(.leasectl) names serve"))
         }
         if let name = facts.evidence(of: Detectors.namesNoNameserver).first {
             return Finding(
@@ -38,7 +38,7 @@ enum NameChecks {
             .namesNotDiverted, subject: name,
             what: "a query for \(name) does not reach dnsmasq, or its answer is dropped",
             why: why,
-            cure: .run(
+            fix: .run(
                 "nft list ruleset",
                 note: """
                     begin each chain that drops them with a rule of its own program. For iptables: -p udp -m conntrack \
@@ -53,7 +53,7 @@ enum NameChecks {
                 .namesNotDiverted, subject: drop.chain,
                 what: "\(drop.chain) drops the containers' queries for Felt's names: \(drop.words)",
                 why: "Containers on this machine cannot find others by name.",
-                cure: FirewallDrop.remedy(for: [drop], facts))
+                fix: FirewallDrop.remedy(for: [drop], facts))
         }
     }
 
@@ -64,7 +64,7 @@ enum NameChecks {
                 .namesWatcherDown, subject: runtime, what: "nothing publishes the names of \(runtime)'s containers",
                 why:
                     "New containers get no name, and stopped ones keep theirs. Allow rules for these names open nothing.",
-                cure: .run(
+                fix: .run(
                     "systemctl enable --now \(names.instance.nameWatcherUnit(runtime))",
                     note: "without systemd: \(.leasectl) names watch \(runtime)"))
         }
@@ -72,7 +72,7 @@ enum NameChecks {
             facts.evidence(of: detector).first.map { reason in
                 Finding(
                     detector.problem, what: reason, why: "These names do not resolve. The others do.",
-                    cure: .run("\(.leasectl) names >/dev/null", note: "correct the lines that it lists"))
+                    fix: .run("\(.leasectl) names >/dev/null", note: "correct the lines that it lists"))
             }
         }
         let shared = names.machines.filter { $0.value.count > 1 }.sorted { $0.key < $1.key }.map { label, machines in
@@ -80,7 +80,7 @@ enum NameChecks {
                 .namesLabelShared, subject: label,
                 what: "\(machines.sorted().listed(4)) share the domain \(label).\(names.status.suffix)",
                 why: "A name with this machine in it has the addresses of containers on all of them.",
-                cure: .run("\(.leasectl) members", note: "give them a --name that differs before the first dot"))
+                fix: .run("\(.leasectl) members", note: "give them a --name that differs before the first dot"))
         }
         return watchers + skipped + shared
     }

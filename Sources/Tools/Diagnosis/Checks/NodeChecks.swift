@@ -10,12 +10,12 @@ enum DaemonChecks {
             return Finding(
                 .storeSlow, subject: facts.store.path, what: "\(facts.daemonProblem ?? ""), which does not answer",
                 why: "feltd cannot start without its store. Containers keep the routes that they have.",
-                cure: .run("dmesg --level err,warn | tail", note: "is the disk worn out, or frozen?"))
+                fix: .run("dmesg --level err,warn | tail", note: "is the disk worn out, or frozen?"))
         }
         if facts.isStarting, let problem = facts.daemonProblem {
             return Finding(
                 .notReady, what: problem, why: "Until then, containers here cannot reach other machines.",
-                cure: .run(
+                fix: .run(
                     "ip -brief address", needsRoot: false,
                     note: "feltd needs an interface with an address and a way to the others"))
         }
@@ -26,7 +26,7 @@ enum DaemonChecks {
             return Finding(
                 .daemonDown, what: "\(problem), and this machine belongs to no cluster yet",
                 why: "Without a token, feltd creates a new cluster when it starts.",
-                cure: .byHand(
+                fix: .byHand(
                     facts.instance != .unnamed
                         ? byHand : "to join a cluster, \(joining); \(founding)"
                 )
@@ -36,7 +36,7 @@ enum DaemonChecks {
         return Finding(
             .daemonDown, what: problem,
             why: "Routes stay, but nobody updates them, and the others see this node as unreachable.",
-            cure: .run("\(.systemctl) \(verb) \(.unit) || journalctl -u \(.unit) -n 5"))
+            fix: .run("\(.systemctl) \(verb) \(.unit) || journalctl -u \(.unit) -n 5"))
     }
 
     private static let joining =
@@ -48,7 +48,7 @@ enum DaemonChecks {
         guard let status = facts.status else { return nil }
         let why = "The other machines exchange no packets with this one."
         if let refusal = facts.evidence(of: Detectors.refused).first {
-            return Finding(.refused, what: refusal, why: why, cure: status.access?.cure)
+            return Finding(.refused, what: refusal, why: why, fix: status.access?.cure)
         }
         if facts.has(Detectors.departed) {
             return Finding(.departed, what: "this machine has left the cluster (leasectl leave)", why: why)
@@ -59,7 +59,7 @@ enum DaemonChecks {
         return Finding(
             .banned, subject: status.node, what: "this node is banned from the cluster",
             why: "\(why) \(facts.mention("\(.leasectl) events")) names the node that banned it.",
-            cure: .run(
+            fix: .run(
                 "\(.systemctl) stop \(.unit) && mv \(identity) \(identity).banned",
                 note: "only if the ban was a mistake; then, to join \(join)"))
     }
@@ -70,7 +70,7 @@ enum DaemonChecks {
             Finding(
                 problem, what: "this machine \(problem.text)",
                 why: "feltd reports this problem, but none of doctor's checks found its cause.",
-                cure: problem.cure == .doctor ? .readLog : nil)
+                fix: problem.fix == .doctor ? .readLog : nil)
         }
     }
 
@@ -85,7 +85,7 @@ enum DaemonChecks {
             case (_, nil): "feltd has no subnet yet"
             case (_, let lease?): "feltd has yet to set up the routes and the firewall for \(lease)"
             }
-        return Finding(facts.has(Detectors.noSubnet) ? .noSubnet : .notReady, what: what, why: why, cure: .readLog)
+        return Finding(facts.has(Detectors.noSubnet) ? .noSubnet : .notReady, what: what, why: why, fix: .readLog)
     }
 
     static func settings(_ facts: Facts) -> [Finding] {
@@ -99,7 +99,7 @@ enum DaemonChecks {
             Finding(
                 .settingTolerated, subject: line.place, what: "\(line.place): \(line.message)",
                 why: "The line does not have the intended effect, and a new machine would refuse to start with it.",
-                cure: .byHand("correct \(line.place)\(restart)"))
+                fix: .byHand("correct \(line.place)\(restart)"))
         }
         return unreported
             + notes.map { note in
@@ -108,7 +108,7 @@ enum DaemonChecks {
                     why: note.isFatal
                         ? "feltd runs with its previous settings until the next restart or power cut."
                         : "feltd runs as it did before, but a new machine cannot join with this setting.",
-                    cure: .byHand("correct \(note.subject), then run: \(.restart)"))
+                    fix: .byHand("correct \(note.subject), then run: \(.restart)"))
             }
     }
 
@@ -124,7 +124,7 @@ enum DaemonChecks {
                 ? "This node waits for its cluster: " : "This node is a cluster of its own: ")
                 + (drop.map { "\($0.chain) drops their packets, \($0.words)." }
                     ?? "feltd does not run there, a firewall blocks UDP, or the keys or releases do not match."),
-            cure: PathAdvice(facts).forSilentSeeds)
+            fix: PathAdvice(facts).forSilentSeeds)
     }
 
     /// The causes for which no member hears this node, although the network is in order.
@@ -133,7 +133,7 @@ enum DaemonChecks {
             return Finding(
                 .split, subject: rival, what: "\(rival) follows another admin: access was enabled twice",
                 why: "The machines of the two admins have different keys, and ignore each other.",
-                cure: facts.withAuthority(
+                fix: facts.withAuthority(
                     "\(.leasectl) invite",
                     note: "paste such a line on each of the other admin's machines; or invite these machines there"))
         }
@@ -162,7 +162,7 @@ enum DaemonChecks {
                     "a refused machine at \(machine.address?.description ?? "?") calls itself \(quoted(machine.node))\(claim)",
                 why:
                     "It is not a member (\(knock.reason)). It may be a machine of yours on a new disk or board, or a thief's.",
-                cure: .run(
+                fix: .run(
                     "\(.leasectl) node approve \(machine.nodeID)\(replacing)",
                     note: "only if you have a machine at that address\(effect)"))
         }
@@ -175,14 +175,14 @@ enum DaemonChecks {
         if access.lacksRecoveryLine == true {
             return Finding(
                 .recoveryUnprepared, what: "the recovery line has not been saved", why: why,
-                cure: .run("\(.leasectl) access recovery-line", note: "keep it with the recovery code"))
+                fix: .run("\(.leasectl) access recovery-line", note: "keep it with the recovery code"))
         }
         return access.unfitForRecovery.map { names in
             Finding(
                 .recoveryUnprepared,
                 what: "all other members run a release that is too old to let a new machine replace this admin",
                 why: why,
-                cure: facts.upgradeFelt(on: facts.members.filter { names.contains($0.node) }))
+                fix: facts.upgradeFelt(on: facts.members.filter { names.contains($0.node) }))
         }
     }
 
@@ -192,7 +192,7 @@ enum DaemonChecks {
             return Finding(
                 .trustsRemoved, subject: name, what: "\(name) was removed, but a recovery has listed it again",
                 why: "The removal had not reached the new admin, so the machine has the key and its routes again.",
-                cure: facts.withAuthority(
+                fix: facts.withAuthority(
                     "\(.leasectl) node remove \(node) --force",
                     note: "if the machine should stay, restart feltd here instead")
             )
@@ -204,12 +204,12 @@ enum DaemonChecks {
             Finding(
                 .unenforced, what: note.message,
                 why: "A machine that cannot tell allowed packets from forbidden ones accepts neither.",
-                cure: cure(for: note, facts))
+                fix: fix(for: note, facts))
         }
     }
 
-    /// feltd tries again within 30 s, so no cure restarts it.
-    private static func cure(for note: StatusInfo.Note, _ facts: Facts) -> Cure {
+    /// feltd tries again within 30 s, so no fix restarts it.
+    private static func fix(for note: StatusInfo.Note, _ facts: Facts) -> Fix {
         guard let package = note.crashedPackage else {
             return note.missingPackage.map { facts.packages.install(package: $0) } ?? .readLog
         }
@@ -227,13 +227,13 @@ enum DaemonChecks {
                     why: note.subject == .filter
                         ? "Without the filter, every host that reaches this machine can send to its containers."
                         : "The firewall's rules are not as planned.",
-                    cure: cure(for: note, facts))
+                    fix: fix(for: note, facts))
             }
             let other = note.subject == .dataplane ? facts.rivalTunnel : nil
             return Finding(
                 .dataplane, subject: "\(note.subject)", what: "the kernel refused \(note.subject): \(note.message)",
                 why: "Containers in that subnet cannot be reached from this machine.",
-                cure: other.map { Cure.run("ip link del \($0.asShellWord)", note: "if nothing uses it") } ?? .readLog)
+                fix: other.map { Fix.run("ip link del \($0.asShellWord)", note: "if nothing uses it") } ?? .readLog)
         }
     }
 
@@ -249,7 +249,7 @@ enum DaemonChecks {
             return Finding(
                 .peerSkipped, subject: "\(note.subject)", what: "\(note.subject) has no route: \(note.message)",
                 why: "Containers there cannot be reached from here.",
-                cure: note.isBeyondLink == true
+                fix: note.isBeyondLink == true
                     ? .byHand("plain routes need one LAN: put both machines into it, or give both --backend wireguard")
                     : .run("\(.leasectl) trace \(address)"))
         }
@@ -291,7 +291,7 @@ enum MachineChecks {
             .checksumErrors, subject: facts.deviceName,
             what: "\(wrong.joined(separator: " and ")) came with wrong checksums",
             why: "A peer's network card does not finish checksums inside VXLAN: ping works, connections hang.",
-            cure: .run(
+            fix: .run(
                 "ethtool -K \(facts.deviceName.asShellWord) tx-checksum-ip-generic off",
                 note: "on the peers that send them; the count here then stops rising, and stays until the next boot")
         )
@@ -320,7 +320,7 @@ enum StoreChecks {
             .storeUnreadable, subject: store.path, what: store.failure ?? "\(store.path) does not exist",
             why:
                 "Without the database, a restarted feltd does not know its subnet or its peers until it has joined again.",
-            cure: .run("\(move)\(.restart)", note: "feltd then learns its peers again"))
+            fix: .run("\(move)\(.restart)", note: "feltd then learns its peers again"))
     }
 
     static func damaged(_ facts: Facts) -> Finding? {
@@ -344,7 +344,7 @@ enum StoreChecks {
         return Finding(
             .store, subject: store.path, what: what,
             why: "A new lease is not used before it is on disk; a restart loses changes that were not written.",
-            cure: .run(
+            fix: .run(
                 facts.machine.isDiskReadOnly
                     ? "mount -o remount,rw \"$(findmnt -no TARGET -T \(folder))\""
                     : "df -h \(folder); journalctl --vacuum-size=50M\(clean)"))
@@ -357,7 +357,7 @@ enum StoreChecks {
             what: "the disk has not finished a write for \(Int(seconds)) s",
             why:
                 "Routing continues, but a new lease or key has to wait for the disk. Worn-out flash storage is a common cause.",
-            cure: .run("dmesg --level=err,warn | tail", note: "is the disk failing?"))
+            fix: .run("dmesg --level=err,warn | tail", note: "is the disk failing?"))
     }
 
     static func busy(_ facts: Facts) -> Finding? {

@@ -15,7 +15,7 @@ extension PingResults {
     var answeringHost: AnyIPAddress? { !isIndirect && (answers || gossip == .closed) ? address : nil }
 
     /// The machine in a sentence.
-    var words: String { Cure.Peer(node: node, host: host?.description).words }
+    var words: String { Fix.Peer(node: node, host: host?.description).words }
 
     /// Replaces the address in the peer's record by the one to which its packets go.
     mutating func locate(in site: Site) {
@@ -157,9 +157,9 @@ enum PeerChecks {
         if !findings.contains(where: { $0.problem == .gossipBlocked }), let finding = droppedGossip(facts) {
             findings.append(finding)
         }
-        var cures: Set<Cure> = []
+        var fixes: Set<Fix> = []
         return unreachable(silent, facts)
-            + findings.filter { !sharedProblems.contains($0.problem) || cures.insert($0.cure).inserted }
+            + findings.filter { !sharedProblems.contains($0.problem) || fixes.insert($0.structuredFix).inserted }
     }
 
     /// This machine has lost the address at which the others reach it.
@@ -172,7 +172,7 @@ enum PeerChecks {
         return Finding(
             .addressLost, subject: interface, what: "\(interface) has lost the address \(address)",
             why: "Neither this machine nor its containers can reach any other machine.",
-            cure: .run(
+            fix: .run(
                 "ip link set dev \(device) up && ip address add \(address) dev \(device)",
                 note: "and find out what removed it"))
     }
@@ -191,7 +191,7 @@ enum PeerChecks {
             what: "pings pass between this site and \(pinged.map(\.node).listed(3)), but no UDP does",
             why: "Felt has no other transport. This site's network blocks UDP, as guest and office networks do, or a "
                 + "firewall in front of each of those machines does.",
-            cure: .byHand(
+            fix: .byHand(
                 """
                 let UDP to \(ports.joined(separator: " and ")), and the answers, pass those firewalls, or \
                 use another uplink
@@ -209,7 +209,7 @@ enum PeerChecks {
                     .routeMissing, subject: path.node,
                     what: "the kernel has no route to \(path.words)",
                     why: "This machine reaches only its own LAN: its default route is gone.",
-                    cure: .run(
+                    fix: .run(
                         "ip route", needsRoot: false,
                         note: "restart the service that configures \(facts.underlay?.name ?? "the network")"))
             ]
@@ -229,7 +229,7 @@ enum PeerChecks {
                 why:
                     "Its containers cannot be reached. The machine is off or has a new address, or the network between "
                     + "is broken.\(doubt)\(hint ?? "")\(farewell(to: path, facts) ?? "")",
-                cure: .byHand(
+                fix: .byHand(
                     """
                     switch \(path.node.shown) on and check its network; it returns by itself. If it has a new \
                     address, run here: \(.up) --join ADDRESS
@@ -248,7 +248,7 @@ enum PeerChecks {
             why:
                 "Only they can open a connection, and they know only the address at which they last reached this machine. "
                 + "Either that address has changed, a firewall drops their packets, or all of them are off.",
-            cure: .byHand(
+            fix: .byHand(
                 """
                 if the address is new, take the previous one back until they have connected, and then run here: \
                 \(.up) --public-ip NAME; or run on each of them: feltd up --join \(address)
@@ -261,7 +261,7 @@ enum PeerChecks {
                 .publicIPMissing, what: "other sites connect to this machine at \(address), which it does not publish",
                 why:
                     "Felt treats it as a machine behind NAT, so join tokens lack its address, and idle sites use more data.",
-                cure: .run("\(.up) --public-ip \(address)", note: "or give a DNS name that follows the address"))
+                fix: .run("\(.up) --public-ip \(address)", note: "or give a DNS name that follows the address"))
         }
     }
 
@@ -286,13 +286,13 @@ enum PeerChecks {
                 .peerDaemonDown, subject: path.node,
                 what: "\(path.words) is up, but nothing listens on its UDP port \(path.gossipPort)",
                 why: "feltd does not run there, or a firewall there rejects that port. Its routes stay as they are.",
-                cure: Cure.run("\(.systemctl) start \(.unit)").on(facts.login(to: path)))
+                fix: Fix.run("\(.systemctl) start \(.unit)").on(facts.login(to: path)))
         case .daemonHung:
             return Finding(
                 .peerDaemonDown, subject: path.node,
                 what: "\(path.words) answers through \(path.tunnelTitle), but its feltd is not heard",
                 why: "feltd probably hangs or does not run there. Its routes stay as they are.",
-                cure: Cure.run(.restart).on(facts.login(to: path)))
+                fix: Fix.run(.restart).on(facts.login(to: path)))
         case .loss(let loss):
             let tunnel = loss.isInTunnel ? " through \(path.tunnelTitle)" : ""
             let search = path.host.map { "mtr \($0) shows where" } ?? "test the uplinks of both sites"
@@ -300,7 +300,7 @@ enum PeerChecks {
                 .packetLoss, subject: path.node,
                 what: "\(loss.lost) of \(loss.sent) small pings\(tunnel) to \(path.words) got no answer",
                 why: "Connections are slow or stall. A link is faulty or overloaded, or a provider throttles it.",
-                cure: .run(
+                fix: .run(
                     "ip -s link show dev \(interface)", needsRoot: false,
                     note: "if it counts no errors or drops, \(search)"))
         case .tunnelClosed:
@@ -308,7 +308,7 @@ enum PeerChecks {
                 path.tunnelKind == .vxlan ? .vxlanClosed : .wireGuardClosed, subject: path.node,
                 what: "\(path.words) has no \(path.tunnelTitle) device on UDP port \(path.vxlanPort)",
                 why: "Packets for its containers are refused. Usually feltd does not run there.",
-                cure: Cure.run(.restart).on(facts.login(to: path)))
+                fix: Fix.run(.restart).on(facts.login(to: path)))
         case .tunnelBlocked:
             let target = path.tunnelAddress.map { "\($0)" } ?? "its device"
             let refusal = path.vxlan == .forbidden ? " (a firewall refuses it)" : ""
@@ -317,7 +317,7 @@ enum PeerChecks {
                 path.tunnelKind == .vxlan ? .vxlanBlocked : .wireGuardBlocked, subject: path.node,
                 what: "\(path.words) is up, but \(target) does not answer through \(path.tunnelTitle), "
                     + "UDP port \(path.vxlanPort)\(refusal)\(loss)\(advice.place(.vxlan, path))",
-                why: separated, cure: advice.remedy(.vxlan, path))
+                why: separated, fix: advice.remedy(.vxlan, path))
         case .testPacketLost:
             let way = path.usesPlainRoute ? "over a plain route" : "through \(path.tunnelTitle)"
             let cause =
@@ -328,14 +328,14 @@ enum PeerChecks {
                 .testPacketLost, subject: path.node,
                 what: "\(path.words) sent test packets to the containers here \(way), and none arrived",
                 why: "Packets of its containers do not reach this machine. \(cause)",
-                cure: path.usesPlainRoute ? .byHand(advice.openPlainRoute(to: path.node)) : advice.remedy(.vxlan, path))
+                fix: path.usesPlainRoute ? .byHand(advice.openPlainRoute(to: path.node)) : advice.remedy(.vxlan, path))
         case .narrowPath:
             let found = path.largestBytes.map { "; \($0) come through" } ?? ""
             return Finding(
                 .mtuPath, subject: path.node,
                 what: "packets of \(path.largeBytes) bytes do not reach \(path.words)\(found)",
                 why: "Small packets pass and large ones are lost, so connections open and then hang.",
-                cure: .run(
+                fix: .run(
                     "ip link set \(interface) mtu \(path.largestBytes ?? 1_280)",
                     note: "on both machines, and in their network's settings; feltd follows"))
         case .wireGuardSilent(let endpoint):
@@ -344,7 +344,7 @@ enum PeerChecks {
                 .wireGuardSilent, subject: path.node,
                 what: "\(path.node) offers WireGuard\(offer)" + advice.place(.vxlan, path),
                 why: "Packets to its containers are not encrypted: a firewall blocks the UDP port.",
-                cure: advice.remedy(.vxlan, path))
+                fix: advice.remedy(.vxlan, path))
         case .oneWay:
             let silence =
                 path.verdict?.gossipVia.map { "hears it only through \($0)" }
@@ -353,7 +353,7 @@ enum PeerChecks {
                 .oneWay, subject: path.node,
                 what: "others hear \(path.node), but this machine \(silence)" + advice.place(.gossip, path),
                 why: "Packets from or to \(path.words) are lost, so the two machines depend on a third.",
-                cure: advice.remedy(.gossip, path))
+                fix: advice.remedy(.gossip, path))
         }
     }
 
@@ -370,7 +370,7 @@ enum PeerChecks {
         return Finding(
             .gossipBlocked, subject: path.node,
             what: "\(subject) is not heard on UDP port \(path.gossipPort)\(refusal)\(advice.place(.gossip, path))",
-            why: "The two machines miss each other's changes: \(cause)", cure: advice.remedy(.gossip, path))
+            why: "The two machines miss each other's changes: \(cause)", fix: advice.remedy(.gossip, path))
     }
 
     /// A rule that drops gossip, for example that of the machine of --from, which need not be a member.
@@ -380,7 +380,7 @@ enum PeerChecks {
         return Finding(
             .gossipBlocked, subject: drop.chain,
             what: "\(drop.chain) drops feltd's packets to UDP port \(drop.port): \(drop.words)",
-            why: "The machines whose packets it drops cannot join.", cure: FirewallDrop.remedy(for: [drop], facts))
+            why: "The machines whose packets it drops cannot join.", fix: FirewallDrop.remedy(for: [drop], facts))
     }
 
     /// A path that feltd reports as failed.
@@ -389,7 +389,7 @@ enum PeerChecks {
         return Finding(
             path.cause == .nat ? .pathNAT : path.cause == .diverted ? .pathDiverted : .noPath,
             subject: member.node, what: "no path to \(member.node): \(path.message ?? "")",
-            why: separated, cure: PathAdvice(facts).remedy(for: path, to: member))
+            why: separated, fix: PathAdvice(facts).remedy(for: path, to: member))
     }
 
     /// The paths that neither feltd's probes nor a ping have proven.
@@ -423,7 +423,7 @@ enum FirewallChecks {
             return Finding(
                 .forwardDrop, subject: place.chain,
                 what: "\(place.chain) drops containers' packets \(ways.joined(separator: " and ")): \(place.words)",
-                why: why, cure: FirewallDrop.remedy(for: drops, facts))
+                why: why, fix: FirewallDrop.remedy(for: drops, facts))
         }
     }
 
@@ -439,7 +439,7 @@ enum FirewallChecks {
         let isTraced = facts.isTraced
         let ending =
             isTraced ? "no rule of iptables or of an nftables chain for ip drops them" : "nft cannot trace them"
-        let search: Cure =
+        let search: Fix =
             isTraced
             ? .run("nft list ruleset; tc filter show dev \(facts.deviceName.asShellWord) ingress")
             : facts.packages.install(.nft).noting("or upgrade it; then doctor can name the rule")
@@ -451,7 +451,7 @@ enum FirewallChecks {
                     "packets \(isComing ? "from other machines to" : "to other machines from") the containers here arrive at "
                     + "this machine and go no further, and \(ending)",
                 why: why,
-                cure: isDiverted
+                fix: isDiverted
                     ? .run("\(command)", note: "precedes \(quoted(facts.routingRules[0])), as VPNs make them")
                     : search)
         }

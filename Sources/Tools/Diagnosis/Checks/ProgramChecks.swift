@@ -10,7 +10,7 @@ enum ProgramChecks {
                 .programTooOld, subject: program.rawValue,
                 what: "\(program.rawValue) \(version) is older than \(program.oldest), the oldest that Felt supports",
                 why: consequence(of: program),
-                cure: isSystem
+                fix: isSystem
                     ? .byHand("upgrade the operating system")
                     : facts.packages.upgrade(program).noting("if it has no later release, upgrade the operating system")
             )
@@ -36,7 +36,7 @@ enum ProgramChecks {
             return Finding(
                 .cniPluginMissing, subject: cni.file,
                 what: "\(cni.file) needs CNI plugins that are not installed: \(missing.listed(4))", why: why,
-                cure: packages.install(.cni).noting("if they are in an unusual folder, give doctor CNI_PATH=FOLDER"))
+                fix: packages.install(.cni).noting("if they are in an unusual folder, give doctor CNI_PATH=FOLDER"))
         }
         let refusing = cni.plugins.filter { !$0.value.isEmpty && !$0.value.contains(cni.version) }.keys.sorted()
         if !refusing.isEmpty {
@@ -47,12 +47,12 @@ enum ProgramChecks {
                 .cniVersion, subject: cni.file,
                 what: "\(cni.file) asks for CNI \(cni.version), which these plugins lack: \(refusing.listed(4))",
                 why: why,
-                cure: knowsUsual ? .run("sed -i \(edit.asShellWord) \(cni.file.asShellWord)") : packages.upgrade(.cni))
+                fix: knowsUsual ? .run("sed -i \(edit.asShellWord) \(cni.file.asShellWord)") : packages.upgrade(.cni))
         }
         // Plugins that know the specification 1.1.0 may be new enough to use nftables instead.
         guard cni.lacksIPTables, cni.plugins["bridge"]?.contains("1.1.0") != true else { return nil }
         return Finding(
             .cniNoIPTables, subject: cni.file, what: "\(cni.file) masquerades with iptables, which is not installed",
-            why: why, cure: packages.install(package: "iptables"))
+            why: why, fix: packages.install(package: "iptables"))
     }
 }

@@ -3,43 +3,43 @@ import ControlAPI
 import POSIX
 import Testing
 
-@Suite struct CureTests {
+@Suite struct FixTests {
     private let root = OperatorShell()
     private let user = OperatorShell(usesSudo: true)
 
     @Test func `each machine's command names that machine's own instance`() throws {
         let hub = OperatorShell(instance: try Instance(parsing: "shop"))
-        let peers = [Cure.Peer(node: "a", host: "192.0.2.1"), Cure.Peer(node: "b", host: "192.0.2.2", instance: "hq")]
+        let peers = [Fix.Peer(node: "a", host: "192.0.2.1"), Fix.Peer(node: "b", host: "192.0.2.2", instance: "hq")]
         #expect(
-            Cure.doctor.on(peers, andHere: true).text(for: hub)
+            Fix.doctor.on(peers, andHere: true).text(for: hub)
                 == "leasectl --instance shop doctor; ssh 192.0.2.1 leasectl doctor; "
                 + "ssh 192.0.2.2 leasectl --instance hq doctor")
-        #expect(Cure.run(.restart).on(peers[1]).text(for: root) == "ssh 192.0.2.2 systemctl restart feltd@hq")
+        #expect(Fix.run(.restart).on(peers[1]).text(for: root) == "ssh 192.0.2.2 systemctl restart feltd@hq")
     }
 
-    @Test func `a step of a trace words its cure for the operator's shell`() throws {
-        var step = TraceStep("route", expected: "a route", actual: nil, problem: "it is missing", cure: .doctor)
-        step.wordCure(for: OperatorShell(instance: try Instance(parsing: "shop"), usesSudo: true))
+    @Test func `a step of a trace words its fix for the operator's shell`() throws {
+        var step = TraceStep("route", expected: "a route", actual: nil, problem: "it is missing", fix: .doctor)
+        step.wordFix(for: OperatorShell(instance: try Instance(parsing: "shop"), usesSudo: true))
         #expect(step.remedy == "sudo leasectl --instance shop doctor")
     }
 
     @Test func `feltd up is never run for a named instance`() throws {
-        let cure = Cure.run("\(.up) --ipv6")
-        #expect(cure.text(for: user) == "sudo feltd up --ipv6")
-        #expect(cure.text(for: OperatorShell(instance: try Instance(parsing: "shop"))).hasPrefix("# restart "))
-        #expect(cure.on(Cure.Peer(node: "b", host: "192.0.2.2", instance: "hq")).text(for: root).hasPrefix("# on b: "))
+        let fix = Fix.run("\(.up) --ipv6")
+        #expect(fix.text(for: user) == "sudo feltd up --ipv6")
+        #expect(fix.text(for: OperatorShell(instance: try Instance(parsing: "shop"))).hasPrefix("# restart "))
+        #expect(fix.on(Fix.Peer(node: "b", host: "192.0.2.2", instance: "hq")).text(for: root).hasPrefix("# on b: "))
     }
 
     @Test func `a command for a machine without an address is a comment of one line, after those for the others`() {
-        let peers = [Cure.Peer(node: "far\nreboot", instance: "$(id)"), Cure.Peer(node: "near", host: "192.0.2.3")]
+        let peers = [Fix.Peer(node: "far\nreboot", instance: "$(id)"), Fix.Peer(node: "near", host: "192.0.2.3")]
         #expect(
-            Cure.doctor.on(peers).text(for: root) == "ssh 192.0.2.3 leasectl doctor   # on far_reboot: leasectl doctor")
+            Fix.doctor.on(peers).text(for: root) == "ssh 192.0.2.3 leasectl doctor   # on far_reboot: leasectl doctor")
     }
 
     @Test func `only a command that needs root gets sudo`() {
-        #expect(Cure.run("ip route", needsRoot: false).text(for: user) == "ip route")
+        #expect(Fix.run("ip route", needsRoot: false).text(for: user) == "ip route")
         #expect(
-            Cure.byHand("correct it, then run: \(.restart)").text(for: user).hasSuffix("sudo systemctl restart feltd"))
+            Fix.byHand("correct it, then run: \(.restart)").text(for: user).hasSuffix("sudo systemctl restart feltd"))
     }
 
     /// The scripts stand in for ssh and sudo. `role` prints who runs it.
@@ -60,14 +60,14 @@ import Testing
             ("role \"$(role a)\" | cat", "root root a\n"), ("if role a; then role b; fi", "root a\nroot b\n"),
         ]
         for (command, output) in cases {
-            let cure = Cure.run(command, note: "it's a note").on(isRemote ? Cure.Peer(node: "b", host: "b") : nil)
-            let line = "PATH=\(folder):/usr/bin:/bin; \(cure.text(for: user))"
+            let fix = Fix.run(command, note: "it's a note").on(isRemote ? Fix.Peer(node: "b", host: "b") : nil)
+            let line = "PATH=\(folder):/usr/bin:/bin; \(fix.text(for: user))"
             #expect(try ChildProcess.run(["sh", "-c", line], limit: .seconds(10)).output == output, "\(line)")
         }
     }
 
-    @Test func `a cure keeps its terms in JSON`() throws {
-        let cure = Cure.run("\(.leasectl) doctor", note: "or \(.restart)").on(Cure.Peer(node: "b", instance: "hq"))
-        #expect(try JSONLine.decode(Cure.self, from: JSONLine.encode(cure)) == cure)
+    @Test func `a fix keeps its terms in JSON`() throws {
+        let fix = Fix.run("\(.leasectl) doctor", note: "or \(.restart)").on(Fix.Peer(node: "b", instance: "hq"))
+        #expect(try JSONLine.decode(Fix.self, from: JSONLine.encode(fix)) == fix)
     }
 }

@@ -5,7 +5,7 @@ internal import Glibc
 ///
 /// It is pasted into a shell, so `text(for:)` is the only place that prints it. Quote all foreign text in the command
 /// with `asShellWord`.
-package struct Cure: Codable, Hashable, Sendable {
+package struct Fix: Codable, Hashable, Sendable {
     /// Another machine.
     package struct Peer: Codable, Hashable, Sendable {
         package var node: String
@@ -31,31 +31,31 @@ package struct Cure: Codable, Hashable, Sendable {
     /// The other machines on which it runs.
     package private(set) var peers: [Peer] = []
 
-    package static func run(_ command: Wording, needsRoot: Bool = true, note: Wording? = nil) -> Cure {
-        Cure(command: command, note: note, needsRoot: needsRoot)
+    package static func run(_ command: Wording, needsRoot: Bool = true, note: Wording? = nil) -> Fix {
+        Fix(command: command, note: note, needsRoot: needsRoot)
     }
 
-    package static func byHand(_ note: Wording) -> Cure { Cure(note: note) }
+    package static func byHand(_ note: Wording) -> Fix { Fix(note: note) }
 
-    package static let doctor = Cure.run("\(.leasectl) doctor")
-    package static let readLog = Cure.run("journalctl -u \(.unit) -p warning -n 20")
+    package static let doctor = Fix.run("\(.leasectl) doctor")
+    package static let readLog = Fix.run("journalctl -u \(.unit) -p warning -n 20")
 
-    /// The same cure for other machines.
-    package func on(_ peers: [Peer], andHere: Bool = false) -> Cure {
-        var cure = self
-        cure.peers = peers
-        cure.isLocal = andHere
-        return cure
+    /// The same fix for other machines.
+    package func on(_ peers: [Peer], andHere: Bool = false) -> Fix {
+        var fix = self
+        fix.peers = peers
+        fix.isLocal = andHere
+        return fix
     }
 
     /// - Parameter peer: nil for this machine.
-    package func on(_ peer: Peer?) -> Cure { peer.map { on([$0]) } ?? self }
+    package func on(_ peer: Peer?) -> Fix { peer.map { on([$0]) } ?? self }
 
-    /// The same cure with more words at the end of its note.
-    package func noting(_ words: Wording) -> Cure {
-        var cure = self
-        cure.note = note.map { "\($0); \(words)" } ?? words
-        return cure
+    /// The same fix with more words at the end of its note.
+    package func noting(_ words: Wording) -> Fix {
+        var fix = self
+        fix.note = note.map { "\($0); \(words)" } ?? words
+        return fix
     }
 
     /// One line for a shell. What cannot run there is a comment.
@@ -102,7 +102,7 @@ package struct Cure: Codable, Hashable, Sendable {
     }
 }
 
-extension Cure.Peer {
+extension Fix.Peer {
     package init(_ member: MemberInfo) {
         self.init(node: member.node, host: member.sshAddress?.description, instance: member.instance)
     }
@@ -113,7 +113,7 @@ extension Cure.Peer {
     }
 }
 
-/// The shell into which the operator pastes a cure.
+/// The shell into which the operator pastes a fix.
 package struct OperatorShell: Hashable, Sendable {
     /// This machine's name for the network.
     package let instance: Instance

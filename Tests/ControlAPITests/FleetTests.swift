@@ -68,7 +68,7 @@ import Testing
         #expect(fleet(members, reports).faults.map(\.id) == [.unenforced])
     }
 
-    @Test func `a machine that was installed again is told from its former self`() {
+    @Test func `a machine that was installed again is told from its previous self`() {
         var members = cluster.members
         members[1].node = members[2].node
         members[1].liveness = .unreachable

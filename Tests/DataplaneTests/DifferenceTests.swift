@@ -133,7 +133,7 @@ import Testing
             ])
     }
 
-    @Test func `our former addresses are removed, and foreign ones stay`() throws {
+    @Test func `our previous addresses are removed, and foreign ones stay`() throws {
         let desired = try Planned(
             try configuration(), underlay: try underlay(), peers: []
         ).desired

@@ -123,7 +123,7 @@ import Testing
             #expect(try restarted.reconcile(wanted, peers.reversed()).onlyObserved)
             #expect(restarted.changesSent == 0)
             #expect(try shell("ip -d link show flannel.1") == before)
-            // One peer moves: only its forwarding entry changes, and the former endpoint is removed.
+            // One peer moves: only its forwarding entry changes, and the previous endpoint is removed.
             peers[3].publicIP = .v4(try address("192.168.50.77"))
             #expect(try restarted.reconcile(wanted, peers).changesSent == 1)
             #expect(

@@ -140,19 +140,19 @@ import Testing
     }
 
     @Test(arguments: [BackendKind.vxlan, .hostGateway])
-    func `our device with a former name is removed at the next start, and others stay`(next: BackendKind) throws {
+    func `our device with a previous name is removed at the next start, and others stay`(next: BackendKind) throws {
         try withUnderlay {
-            var former = try configuration()
-            former.deviceName = "overlay0"
+            var previous = try configuration()
+            previous.deviceName = "overlay0"
             let peers = try onePeer()
-            #expect(try DataplaneDriver().reconcile(former, peers).isInSync)
+            #expect(try DataplaneDriver().reconcile(previous, peers).isInSync)
             try shell(
                 """
                 ip link add other type vxlan id 77 dstport 4789 dev eth0
                 ip link add br0 type bridge; ip link set br0 alias felt
                 """)
             let driver = try DataplaneDriver()
-            // Both have the same VNI, so the kernel would refuse the new device beside the former one.
+            // Both have the same VNI, so the kernel would refuse the new device beside the previous one.
             let report = try driver.reconcile(
                 try configuration(next), next == .vxlan ? peers : try onePeer(.hostGateway))
             #expect(report.failures == [])

@@ -159,7 +159,7 @@ import Testing
         }
     }
 
-    @Test func `another backend takes over what the former one left`() throws {
+    @Test func `another backend takes over what the previous one left`() throws {
         try withUnderlay {
             let tunnelled = try DataplaneDriver()
             let vxlan = try onePeer()

@@ -19,7 +19,7 @@ enum CrashingDisk {
     struct Undo {
         let name: String
         let offset: Int64
-        /// The former contents. Shorter than the write if the file grew.
+        /// The previous contents. Shorter than the write if the file grew.
         let before: [UInt8]
         let sizeBefore: Int64
     }

@@ -34,7 +34,7 @@ import Testing
     @Test func `an identity can take another fingerprint and keeps its key`() throws {
         try file.create(identity)
         let renewed = try #require(Identity(privateKey: identity.privateKey, fingerprint: 7))
-        try file.replace(with: renewed, keepingFormer: true)
+        try file.replace(with: renewed, keepingPrevious: true)
         #expect(try file.read() == renewed)
         #expect(Files.entries(of: directory.path).sorted() == ["identity", "identity.former"])
     }

@@ -121,7 +121,7 @@ import Testing
         #expect(failed.errors.contains("    docker network connect --alias www felt web\n"), "\(failed)")
         #expect(read("calls").contains("network disconnect --force felt web\nnetwork rm felt\nnetwork create"))
 
-        // The former network is gone, so only the file knows the container.
+        // The previous network is gone, so only the file knows the container.
         try docker("\(Self.noNetwork)\ninfo*) echo '{}';;\n'network connect') echo 'busy' >&2; exit 1;;")
         let busy = try run([])
         #expect(busy.status == 5 && busy.errors.contains("web is without a network: busy"), "\(busy)")
@@ -132,13 +132,13 @@ import Testing
         #expect(try run([]).errors.isEmpty)
     }
 
-    private static let former =
+    private static let previous =
         "\(network(9))\n'ps --all') echo web;;\n"
         + "'inspect --format') echo 0123456789ab;;\ninfo*) echo '{}';;\n"
 
     @Test func `a container that ends again and again is stopped while its network changes`() throws {
         try docker(
-            Self.former
+            Self.previous
                 + "'network disconnect') [ -e \(folder)/stopped ] || { echo 'container 1 is not connected to network "
                 + "felt' >&2; exit 1; };;\n'stop web') touch \(folder)/stopped;;")
         let moved = try run([])
@@ -148,7 +148,7 @@ import Testing
 
     @Test func `a container that was started with its network's ID has to be made again`() throws {
         try docker(
-            Self.former + "'network connect') echo 'could not find a network matching network mode 12ab' >&2; exit 1;;")
+            Self.previous + "'network connect') echo 'could not find a network matching network mode 12ab' >&2; exit 1;;")
         let moved = try run([])
         #expect(moved.status == 5 && moved.errors.contains("recreate web"), "\(moved)")
         try docker("\(Self.network(7))\ninfo*) echo '{}';;")

@@ -52,7 +52,7 @@ package struct AccessKeeper: Sendable {
         /// Write this to the disk, then give `saved`.
         case save(AccessState)
         /// Another roster applies. `source`: nil if this machine wrote it.
-        case applied(former: Roster?, source: Endpoint?)
+        case applied(previous: Roster?, source: Endpoint?)
         /// `shown` has changed.
         case show
         case refused(Refusal.Reason, by: Endpoint)
@@ -119,11 +119,11 @@ package struct AccessKeeper: Sendable {
     ///   - invited: the voucher of the token that the machine was started with.
     package init(
         identity: LeaseLedger.Identity, name: String, crypto: any AccessCryptography, stored: AccessState?,
-        invited: Voucher? = nil, former: FormerSelf? = nil
+        invited: Voucher? = nil, previous: PreviousSelf? = nil
     ) {
         (self.identity, self.crypto, anchor) = (identity, crypto, stored?.anchor)
         hasNewInvitation = invited != nil && invited?.invitation != stored?.voucher?.invitation
-        knocker = Knocker(identity, crypto, name: name, voucher: invited ?? stored?.voucher, former: former)
+        knocker = Knocker(identity, crypto, name: name, voucher: invited ?? stored?.voucher, previous: previous)
         door = Door(identity: identity, crypto: crypto)
         guard let stored, let found = SignedRoster(verifying: stored.signedRoster, crypto), found.stamp.anchor == anchor
         else { return }
@@ -146,7 +146,7 @@ package struct AccessKeeper: Sendable {
     /// The refused machines, the latest last. Only the admin knows of those that other members have heard.
     package var waiting: [WaitingMachine] { room.machines }
     /// The machine that this one's disk has belonged to.
-    package var formerSelf: NodeID? { knocker.former?.nodeID }
+    package var previousSelf: NodeID? { knocker.previous?.nodeID }
     /// Whether any machine has answered the present survey.
     package var hasWitnesses: Bool { !survey.witnesses.isEmpty }
     /// Whether a member has handed its roster to the present survey.
@@ -386,21 +386,21 @@ package struct AccessKeeper: Sendable {
     }
 
     private mutating func apply(_ new: Edition, from source: Endpoint?, _ situation: Situation?, _ now: Instant) {
-        let former = roster
+        let previous = roster
         backup = backupToKeep(with: new)
         if let signed { markExamined(signed.stamp) }
         (anchor, signed, keys) = (new.stamp.anchor, new.signed, new.keys)
         knocker.forgetRefusal()
         refusedVersion = nil
         unlistedRecords = situation?.table.all.filter { new.roster.machines[$0.nodeID] == nil }.map(\.record) ?? []
-        restored = restored.union(former.map(new.roster.undoneRemovals) ?? []).filter { new.roster.machines[$0] != nil }
+        restored = restored.union(previous.map(new.roster.undoneRemovals) ?? []).filter { new.roster.machines[$0] != nil }
         fetcher.cancel(upTo: new.stamp)
         for machine in door.follow(new.roster, situation?.table ?? RecordTable(), now) { room.add(machine, at: now) }
         // Gossip knows no path to these.
         for endpoint in room.release(listedIn: new.roster) + survey.callers { send(.offer(new.stamp), to: endpoint) }
         survey = RosterSurvey()
         callsAt = returning.isEmpty ? nil : now
-        effects += [.applied(former: former, source: source), .spread(toAll: false)]
+        effects += [.applied(previous: previous, source: source), .spread(toAll: false)]
         spreadsAt = now + .milliseconds(500)
         noteChange(now)
     }

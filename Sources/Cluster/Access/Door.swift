@@ -72,9 +72,9 @@ struct Door: Sendable {
         } else if knock.voucher != nil, invitation == nil {
             machine.reason = .unknownInvitation
         }
-        if let former = knock.former, !crypto.verify(former.signature, knock.claim(of: former.nodeID), knock.publicKey)
+        if let previous = knock.previous, !crypto.verify(previous.signature, knock.claim(of: previous.nodeID), knock.publicKey)
         {
-            machine.knock?.former = nil
+            machine.knock?.previous = nil
         }
         return machine
     }

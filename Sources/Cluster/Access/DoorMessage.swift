@@ -22,11 +22,11 @@ package enum DoorMessage: Hashable, Sendable {
 
 /// A machine's public keys and its voucher. A replay gains nothing: the answer is encrypted to the signed agreement key.
 ///
-/// Fields follow the signature, which earlier releases skip: 1 former nodeID 16, signature 64 · 2 the recovery code's
+/// Fields follow the signature, which earlier releases skip: 1 previous nodeID 16, signature 64 · 2 the recovery code's
 /// signature 64 · 3 cookie 8.
 package struct Knock: Hashable, Sendable {
     /// The machine that the sender claims to have been. The signature only shows who makes the claim.
-    struct Former: Hashable, Sendable {
+    struct Previous: Hashable, Sendable {
         let nodeID: NodeID
         let signature: [UInt8]
     }
@@ -36,7 +36,7 @@ package struct Knock: Hashable, Sendable {
     package let name: String
     package let voucher: Voucher?
     package var signature: [UInt8] = []
-    var former: Former?
+    var previous: Previous?
     /// Asks for the roster without its keys.
     var recoverySignature: [UInt8]?
     /// From the receiver's last refusal.
@@ -50,7 +50,7 @@ package struct Knock: Hashable, Sendable {
 
     var rescueBytes: [UInt8] { AccessPurpose.rescue.message(writeFields) }
 
-    func claim(of former: NodeID) -> [UInt8] { AccessPurpose.formerSelf.message(former.networkBytes) }
+    func claim(of previous: NodeID) -> [UInt8] { AccessPurpose.previousSelf.message(previous.networkBytes) }
 
     private func writeFields(to writer: inout ByteWriter) {
         writer.raw(publicKey + agreementKey)
@@ -61,7 +61,7 @@ package struct Knock: Hashable, Sendable {
     fileprivate func write(to writer: inout ByteWriter) {
         writeFields(to: &writer)
         writer.raw(signature)
-        if let former { writer.field(1) { $0.raw(former.nodeID.networkBytes + former.signature) } }
+        if let previous { writer.field(1) { $0.raw(previous.nodeID.networkBytes + previous.signature) } }
         if let recoverySignature { writer.field(2) { $0.raw(recoverySignature) } }
         if let cookie { writer.field(3) { $0.integer(cookie) } }
     }
@@ -185,7 +185,7 @@ extension ByteReader {
             let (tag, bytes) = try field()
             var value = ByteReader(bytes)
             switch tag {
-            case 1: knock.former = Knock.Former(nodeID: try value.nodeID(), signature: try value.signature())
+            case 1: knock.previous = Knock.Previous(nodeID: try value.nodeID(), signature: try value.signature())
             case 2: knock.recoverySignature = try value.signature()
             case 3: knock.cookie = try value.integer(UInt64.self)
             default: break

@@ -2,7 +2,7 @@ internal import Addressing
 package import LeaseLedger
 
 /// The machine that a disk has belonged to, before the disk was restored or moved to other hardware.
-package struct FormerSelf: Sendable {
+package struct PreviousSelf: Sendable {
     package let nodeID: NodeID
     /// Nil if its key is lost.
     let identity: LeaseLedger.Identity?
@@ -18,7 +18,7 @@ struct Knocker: Sendable {
     private let crypto: any AccessCryptography
     let name: String
     let voucher: Voucher?
-    let former: FormerSelf?
+    let previous: PreviousSelf?
     /// Signed at its first use.
     private var signed: Knock?
     /// From each member's refusal.
@@ -29,10 +29,10 @@ struct Knocker: Sendable {
 
     init(
         _ identity: LeaseLedger.Identity, _ crypto: any AccessCryptography, name: String, voucher: Voucher?,
-        former: FormerSelf?
+        previous: PreviousSelf?
     ) {
         (self.identity, self.crypto) = (identity, crypto)
-        (self.name, self.voucher, self.former) = (name, voucher, former)
+        (self.name, self.voucher, self.previous) = (name, voucher, previous)
     }
 
     var hasKnocked: Bool { signed != nil }
@@ -46,8 +46,8 @@ struct Knocker: Sendable {
 
     private var ownKnock: Knock {
         var knock = knock(as: identity, voucher: voucher)
-        if let node = former?.nodeID {
-            knock.former = .init(nodeID: node, signature: identity.sign(knock.claim(of: node)))
+        if let node = previous?.nodeID {
+            knock.previous = .init(nodeID: node, signature: identity.sign(knock.claim(of: node)))
         }
         return knock
     }
@@ -60,11 +60,11 @@ struct Knocker: Sendable {
     }
 
     /// The knocks that fetch a roster for a recovery. Earlier releases know no signature of the recovery code, but they
-    /// answer the former identity.
+    /// answer the previous identity.
     func knocks(recoveringWith seed: [UInt8]) -> [Knock] {
         var own = ownKnock
         own.recoverySignature = crypto.sign(own.rescueBytes, withSeed: seed)
-        return [own] + [former?.identity].compactMap { $0.map { knock(as: $0, voucher: nil) } }
+        return [own] + [previous?.identity].compactMap { $0.map { knock(as: $0, voucher: nil) } }
     }
 
     func refusal(at now: Instant) -> (reason: Refusal.Reason, by: Endpoint)? {

@@ -52,7 +52,7 @@ struct BackupRoster: Hashable, Sendable {
     func precedes(_ stamp: RosterStamp) -> Bool { signed.stamp.anchor == stamp.anchor && signed.stamp < stamp }
 }
 
-/// Asks the members for their rosters before a recovery. A new generation replaces all that the former admin has signed,
+/// Asks the members for their rosters before a recovery. A new generation replaces all that the previous admin has signed,
 /// so it must not begin with the copy of an old backup.
 ///
 /// A machine that is no member cannot gossip, and members behind NAT cannot be called. But they keep calling their admin's
@@ -165,7 +165,7 @@ package struct RecoveryPlan: Sendable {
         let known = Set(all.map(\.stamp))
         ahead = Set(survey.witnesses.filter { $0.value > latest.stamp && !known.contains($0.value) }.keys)
         witnesses = Set(survey.witnesses.keys).subtracting(ahead)
-        // A holder of a former code must not use up the generations.
+        // A holder of a previous code must not use up the generations.
         generation = 1 + all.map(\.stamp.generation).filter { $0 < 1 << 30 }.reduce(latest.stamp.generation, max)
         (self.seed, self.crypto) = (seed, crypto)
     }

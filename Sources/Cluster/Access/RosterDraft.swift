@@ -144,7 +144,7 @@ struct RosterDraft {
         if let listed = roster.machines[node] { return listed }
         let (record, knocked) = (table[node]?.record, waiting.last { $0.nodeID == node })
         guard let name = record?.name ?? knocked?.name else { return nil }
-        // The table holds this machine's own record, even if its voucher is that of a former identity.
+        // The table holds this machine's own record, even if its voucher is that of a previous identity.
         let isMember = record.map { table.authority?.admits($0) != false } == true
         let id = isMember ? record?.access?.voucher?.invitation : knocked?.invitation
         var machine = Roster.Machine(name: name, groups: roster.invitation(id)?.groups ?? [], invitation: id)

@@ -19,7 +19,7 @@ package struct WaitingMachine: Hashable, Sendable {
     var isAddressProven = false
 
     /// The machine that it claims to have been.
-    package var former: NodeID? { knock?.former?.nodeID }
+    package var previous: NodeID? { knock?.previous?.nodeID }
 }
 
 /// The refused machines, for the admin to approve. Each member keeps those that it has heard, and reports them to the

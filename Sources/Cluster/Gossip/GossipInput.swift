@@ -28,7 +28,7 @@ package enum GossipInput: Sendable {
     /// The peer's public name leads to these endpoints.
     case candidates([Endpoint], of: NodeID)
     /// These paths answer gossip, but do not carry the containers' packets: find a detour for those. Replaces the
-    /// former list.
+    /// previous list.
     case avoidPaths([Path], to: NodeID)
     /// What containers do with the peer's path has changed.
     case activity(PathActivity, of: NodeID)
@@ -76,7 +76,7 @@ package enum GossipEffect: Sendable {
     /// Write this to disk, then call `handle(.access(.saved))`.
     case saveAccess(AccessState)
     /// Another roster applies. Seal and open with its keys from now on, the datagrams of this input included.
-    case rosterChanged(former: Roster?)
+    case rosterChanged(previous: Roster?)
     /// A member does not let this node in.
     case refused(Refusal.Reason, by: Endpoint)
     /// Send this like `send`, but from another socket. Nil: at a spare port, whose first answer goes to

@@ -410,16 +410,16 @@ struct GossipParts: ~Copyable, Sendable {
             broadcasts.add(.liveness(node), now)
             metered.postLiveness(of: node, detector, now)
         case .joined(let node, let liveness): joined(node, liveness, now)
-        case .changed(let node, let former, let liveness, let affectsLeases):
+        case .changed(let node, let previous, let liveness, let affectsLeases):
             feedPaths(.liveness(node, isLive: liveness.isLive), now)
             if affectsLeases {
                 feedLedger(.liveness(node, isLive: liveness.isLive), now)
                 effects.append(.peersChanged([node]))
                 resolveTunnelAddress(with: node, now)
             }
-            if former != liveness { effects.append(.event(.liveness(node, liveness))) }
-            metered.noteLiveness(of: node, from: former, to: liveness, now)
-            if liveness == .alive, former != .alive, node == access?.roster?.admin { feedAccess(.adminReturned, now) }
+            if previous != liveness { effects.append(.event(.liveness(node, liveness))) }
+            metered.noteLiveness(of: node, from: previous, to: liveness, now)
+            if liveness == .alive, previous != .alive, node == access?.roster?.admin { feedAccess(.adminReturned, now) }
         case .raised(let incarnation):
             writer.beginIncarnation(using: &random)
             if incarnation >= ledger?.reserved ?? .max { feedLedger(.reserve(incarnation + 1), now) }
@@ -558,7 +558,7 @@ struct GossipParts: ~Copyable, Sendable {
 
     /// Passes an input to the keeper of the roster and carries out its effects.
     private mutating func feedAccess(_ input: AccessKeeper.Input, _ now: Instant) {
-        let (formerKey, situation) = (access?.keys.first, accessSituation)
+        let (previousKey, situation) = (access?.keys.first, accessSituation)
         for effect in access?.handle(input, situation, at: now) ?? [] {
             switch effect {
             case .send(let message, let endpoint): sendAtDoor(message, to: endpoint)
@@ -574,10 +574,10 @@ struct GossipParts: ~Copyable, Sendable {
                 send(.command(.pin(subnet), dryRun: false), number: random.next(), to: node, now)
             case .show: if let shown = access?.shown { feedLedger(.access(shown), now) }
             case .spread(let toAll): rosterOffers.spread(toAll: toAll, access, ledger, &detector, paths, metered)
-            case .applied(let former, let source):
-                effects.append(.rosterChanged(former: former))
+            case .applied(let previous, let source):
+                effects.append(.rosterChanged(previous: previous))
                 if let authority = access?.authority { feedLedger(.authority(authority), now) }
-                if let source, access?.keys.first != formerKey { sendJoinRequest(to: Destination(source)) }
+                if let source, access?.keys.first != previousKey { sendJoinRequest(to: Destination(source)) }
             }
         }
     }
@@ -648,7 +648,7 @@ struct GossipParts: ~Copyable, Sendable {
         if let version = Acknowledgements.repeatedClaim(in: datagram, ledger) {
             send([.claimAcknowledged(version)], to: source, piggyback: false)
         }
-        answerFormerPeer(datagram, at: source, now)
+        answerPreviousPeer(datagram, at: source, now)
         for message in datagram.messages where inbox.admit(message, now) {
             receive(message, from: header.sender, at: source, now)
         }
@@ -725,7 +725,7 @@ struct GossipParts: ~Copyable, Sendable {
         if members[sender] == nil, message.isForMembers { return }
         switch message {
         case .ping(let sequence, let target, let theirHash):
-            // If an address has changed hands, a ping may be meant for its former owner.
+            // If an address has changed hands, a ping may be meant for its previous owner.
             guard target == nodeID else { return }
             compare(theirHash, with: sender, now)
             answer(ping: sequence, of: sender, at: source)
@@ -852,8 +852,8 @@ struct GossipParts: ~Copyable, Sendable {
         feedPaths(.heard(sender, from: source), now)
     }
 
-    private mutating func answerFormerPeer(_ datagram: Datagram, at source: Destination, _ now: Instant) {
-        for sign in joiner.signsOfFormerLife(in: datagram.messages) {
+    private mutating func answerPreviousPeer(_ datagram: Datagram, at source: Destination, _ now: Instant) {
+        for sign in joiner.signsOfPreviousLife(in: datagram.messages) {
             switch sign {
             case .pinged: if inbox.mayAnswer(datagram.header.sender, now) { sendJoinRequest(to: source) }
             case .incarnation(let seen, let signed):

@@ -35,7 +35,7 @@ struct Joiner: Sendable {
     }
 
     /// Shows that a peer remembers this node, which has lost its database.
-    enum SignOfFormerLife {
+    enum SignOfPreviousLife {
         case pinged
         /// The peer has seen this incarnation. `signed`: the sequence number of the record that proves it.
         case incarnation(UInt64, signed: UInt64)
@@ -238,7 +238,7 @@ struct Joiner: Sendable {
     mutating func noteJoinRequest(from source: Endpoint, by member: Member?, _ now: Instant) {
         func isDistant(_ endpoint: Endpoint) -> Bool { !endpoint.address.isPrivate && !endpoint.address.isLoopback }
         // A node that joins through a distant member is one of the callers. Requests reach it on paths that it has
-        // opened itself, as when a reinstalled machine answers the pings for its former self.
+        // opened itself, as when a reinstalled machine answers the pings for its previous self.
         guard isDistant(source), !seedMembers.keys.contains(where: isDistant) else { return }
         if let member {
             guard member.liveness == .alive, member.hasAnswered, now - member.since >= Self.settlingTime else { return }
@@ -280,9 +280,9 @@ struct Joiner: Sendable {
 
     /// A node that lost its database asks a peer that remembers it for the settings. The peer takes the request for a
     /// replay until it carries a higher incarnation.
-    func signsOfFormerLife(in messages: [GossipMessage]) -> [SignOfFormerLife] {
+    func signsOfPreviousLife(in messages: [GossipMessage]) -> [SignOfPreviousLife] {
         guard awaitsMember else { return [] }
-        var signs: [SignOfFormerLife] = []
+        var signs: [SignOfPreviousLife] = []
         var signed: UInt64?
         for message in messages {
             switch message {

@@ -82,12 +82,12 @@ extension NodeRecord {
     package init(encoded body: [UInt8]) throws(DecodingFailure) {
         var reader = ByteReader(body)
         let format = try reader.integer(UInt8.self)
-        guard format == Self.format || format == Self.formerFormat else { throw .unknownFormat(format) }
+        guard format == Self.format || format == Self.previousFormat else { throw .unknownFormat(format) }
         let nodeID = try reader.nodeID()
         let publicKey = Array(try reader.slice(32))
         let version = RecordVersion(sequence: try reader.integer(), runNonce: try reader.integer())
         self.init(nodeID: nodeID, publicKey: publicKey, version: version)
-        if format == Self.format { try readFields(&reader) } else { try readFormerFormat(&reader) }
+        if format == Self.format { try readFields(&reader) } else { try readPreviousFormat(&reader) }
         try check()
     }
 
@@ -232,9 +232,9 @@ extension ByteReader {
 ///
 ///     role 1 · name 1+n · software 1+n · fingerprint 8 · endpoint · public IP · backend · claim 1 [1: a claim]
 extension NodeRecord {
-    private static let formerFormat: UInt8 = 1
+    private static let previousFormat: UInt8 = 1
 
-    private mutating func readFormerFormat(_ reader: inout ByteReader) throws(DecodingFailure) {
+    private mutating func readPreviousFormat(_ reader: inout ByteReader) throws(DecodingFailure) {
         role = NodeRole(rawValue: try reader.integer())
         name = try reader.text(longest: Self.longestName)
         software = try reader.text(longest: Self.longestSoftware)
@@ -242,7 +242,7 @@ extension NodeRecord {
         endpoints = [try reader.endpoint()]
         publicIPs = [try reader.address()]
         tunnels = [try reader.tunnel()]
-        if try reader.integer(UInt8.self) == 1 { claim = try Self.formerClaim(&reader) }
+        if try reader.integer(UInt8.self) == 1 { claim = try Self.previousClaim(&reader) }
         while reader.remaining > 0 {
             let tag = try reader.integer(UInt8.self)
             let bytes = try reader.slice(Int(try reader.integer(UInt8.self)))
@@ -250,15 +250,15 @@ extension NodeRecord {
             switch tag {
             case 1: security = try NodeSecurity(encoded: bytes)
             case 16: pin = try value.block()
-            case 17: next = try Self.formerClaim(&value)
+            case 17: next = try Self.previousClaim(&value)
             default: break
             }
         }
     }
 
-    private static func formerClaim(_ reader: inout ByteReader) throws(DecodingFailure) -> Claim {
+    private static func previousClaim(_ reader: inout ByteReader) throws(DecodingFailure) -> Claim {
         var claim = try reader.claim()
-        guard let claimClass = ClaimClass(former: claim.claimClass.rawValue) else { throw .valueOutOfRange }
+        guard let claimClass = ClaimClass(previous: claim.claimClass.rawValue) else { throw .valueOutOfRange }
         claim.claimClass = claimClass
         return claim
     }
@@ -266,7 +266,7 @@ extension NodeRecord {
 
 extension ClaimClass {
     /// Release 0.2 numbered the classes from 0 to 4. Nil for any other number.
-    package init?(former number: UInt8) {
+    package init?(previous number: UInt8) {
         guard number <= 4 else { return nil }
         self.init(rawValue: 32 * (number + 1))
     }

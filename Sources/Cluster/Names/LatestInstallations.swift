@@ -15,7 +15,7 @@ package struct Installation: Equatable, Sendable {
 
 /// The node that was heard last, for each name of a machine.
 ///
-/// A machine that is installed again joins as a new node. The former node keeps its subnet and its list of names, and
+/// A machine that is installed again joins as a new node. The previous node keeps its subnet and its list of names, and
 /// looks like a machine that is down.
 package struct LatestInstallations: Sendable {
     private var live: Set<String> = []

@@ -115,7 +115,7 @@ struct Surroundings: Sendable {
     private(set) var observed: [Endpoint] = []
     /// The last address to which this node's public name led before its present one. It may lead here for a while yet, so
     /// a peer that sees the node there has not seen a router.
-    var formerNamedAddress: AnyIPAddress?
+    var previousNamedAddress: AnyIPAddress?
 
     func isOwn(_ address: AnyIPAddress) -> Bool {
         endpoints.contains { $0.address == address } || addresses.contains { $0.address == address }

@@ -141,7 +141,7 @@ package struct PathTable: Sendable {
         case .addresses(let addresses):
             guard addresses != surroundings.addresses else { break }
             planReview(now)
-            // A peer that saw this node at a former address of its own did not see a router.
+            // A peer that saw this node at a previous address of its own did not see a router.
             let lost = Set(surroundings.addresses.map(\.address)).subtracting(addresses.map(\.address))
             for (node, found) in findings where (found.seenAs?.address).map(lost.contains) == true {
                 findings[node]?.seenAs = nil
@@ -421,7 +421,7 @@ package struct PathTable: Sendable {
             planReview(now)
         }
         if record.publicName != nil, let last = surroundings.endpoints.first?.address, last != record.endpoint.address {
-            surroundings.formerNamedAddress = last
+            surroundings.previousNamedAddress = last
         }
         (surroundings.endpoints, surroundings.overlay) = (record.endpoints, overlay)
         (surroundings.isBehindNAT, surroundings.offersWireGuard) = (record.isBehindNAT, record.wireGuard != nil)
@@ -1013,7 +1013,7 @@ package struct PathTable: Sendable {
 
     /// The peer sees this node at `endpoint`.
     private mutating func noteSeen(at endpoint: Endpoint, by node: NodeID, _ now: Instant) {
-        guard endpoint.address != surroundings.formerNamedAddress else { return }
+        guard endpoint.address != surroundings.previousNamedAddress else { return }
         let previous = findings[node]?.seenAs
         findings[node, default: .init()].seenAs = endpoint
         if previous != endpoint { effects.append(.changed(node)) }

@@ -188,9 +188,9 @@ package struct DeviceChange: Codable, Hashable, Sendable {
     /// What it was before. Nil unless it was changed.
     package var former: DeviceInfo?
 
-    package init(device: DeviceInfo, change: GuestChange, former: DeviceInfo? = nil) {
+    package init(device: DeviceInfo, change: GuestChange, previous: DeviceInfo? = nil) {
         self.device = device
-        self.former = former
+        self.former = previous
         self.change = change
     }
 }

@@ -232,7 +232,7 @@ package struct Routing: Sendable {
             followed: devices.followedDevices)
     }
 
-    /// Whether the kernel has the present guests' rules and routes, and no former guest's.
+    /// Whether the kernel has the present guests' rules and routes, and no previous guest's.
     package func servesGuests(_ gossip: Gossip) -> Bool {
         // Until then, the kernel keeps the rules of an earlier instance.
         guard gossip.holding != .undecided else { return false }

@@ -76,7 +76,7 @@ struct Up: AsyncParsableCommand {
             let last = newcomer.wait { (try? $0.report.get()) != nil }
             switch last.report {
             case .success(let greeting): request.report(greeting, changes: changes, last.status)
-            // A former member may stand where nobody can start it again, so it keeps asking.
+            // A previous member may stand where nobody can start it again, so it keeps asking.
             case .failure(let refusal) where last.state == .refused && last.status?.access?.admin == nil:
                 _exit(Feltd.end(refusal, settings.logFormat).rawValue)
             case .failure: print("feltd: \(newcomer.outlook(last))")

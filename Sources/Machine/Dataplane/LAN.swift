@@ -31,7 +31,7 @@ package struct LAN: Hashable, Sendable {
     }
 
     /// Throws if the network overlaps a LAN.
-    /// - Parameter lease: the address that a former lease has given this machine's containers.
+    /// - Parameter lease: the address that a previous lease has given this machine's containers.
     package static func check(_ pool: SubnetPool, besides lease: IPv4Address?) throws(DataplaneError) {
         let own = lease.flatMap { AnyIPBlock(containing: .v4($0), prefixLength: pool.subnetLength) }
         guard var netlink = try? NetlinkSocket(),

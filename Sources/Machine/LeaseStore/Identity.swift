@@ -89,10 +89,10 @@ package struct IdentityFile: Sendable {
     package func create(_ identity: Identity) throws(IdentityError) { try write(identity, replaces: false) }
 
     /// Replaces the fingerprint beside the same key.
-    /// - Parameter keepingFormer: whether the former file stays beside it, for an earlier release that would take the
+    /// - Parameter keepingPrevious: whether the previous file stays beside it, for an earlier release that would take the
     ///   new one for that of another machine.
-    package func replace(with identity: Identity, keepingFormer: Bool) throws(IdentityError) {
-        if keepingFormer, let previous = try? Files.read(path) { try? Files.write(previous, to: path + ".former") }
+    package func replace(with identity: Identity, keepingPrevious: Bool) throws(IdentityError) {
+        if keepingPrevious, let previous = try? Files.read(path) { try? Files.write(previous, to: path + ".former") }
         try write(identity, replaces: true)
     }
 

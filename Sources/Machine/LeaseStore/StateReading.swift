@@ -199,7 +199,7 @@ extension Claim {
             let tenure = row.integer(column + 2).flatMap({ UInt8(exactly: $0) }), tenure < 64,
             let epoch = row.unsigned(column + 3), epoch <= NodeRecord.largestCounter
         else { return nil }
-        let claimClass = ClaimClass(former: number) ?? ClaimClass(rawValue: number)
+        let claimClass = ClaimClass(previous: number) ?? ClaimClass(rawValue: number)
         self.init(subnet: subnet, claimClass: claimClass, tenure: tenure, epoch: epoch)
     }
 }

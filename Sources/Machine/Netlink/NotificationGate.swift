@@ -31,7 +31,7 @@ package final class NotificationGate: Sendable {
         socket = Descriptor(owning: Int32(try systemCall("fcntl") { Int(fcntl(number, F_DUPFD_CLOEXEC, 0)) }))
     }
 
-    /// - Returns: whether the kernel accepted it. If not, the former rule stays.
+    /// - Returns: whether the kernel accepted it. If not, the previous rule stays.
     @discardableResult
     package func replaceRule(with rule: Rule) -> Bool {
         var program = rule.program

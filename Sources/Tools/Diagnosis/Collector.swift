@@ -427,7 +427,7 @@ package struct Collector {
             [facts.host(of: node)?.description ?? "\(node.nodeID)", node.address?.description]
         }
         var machines = Dictionary(grouping: current, by: machine)
-        // This machine would answer the probes for its own former installations.
+        // This machine would answer the probes for its own previous installations.
         if let here = facts.members.first(where: { $0.nodeID == own }) {
             machines[machine(of: here)]?.removeAll { $0.liveness != .alive }
         }

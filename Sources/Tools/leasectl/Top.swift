@@ -153,7 +153,7 @@ struct TopSample {
     }
 }
 
-/// Takes over the whole screen, and restores its former contents at the end.
+/// Takes over the whole screen, and restores its previous contents at the end.
 private final class Terminal {
     private var previous = termios()
     /// Signals wait, so that the screen is always restored.

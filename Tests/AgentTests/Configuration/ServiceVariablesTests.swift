@@ -46,7 +46,7 @@ import Testing
         #expect(found.map { $0.input.hasPrefix(line.prefix { $0 != "=" } + " in /") } == [true])
     }
 
-    @Test func `with a new join, a setting need not fit the former cluster`() throws {
+    @Test func `with a new join, a setting need not fit the previous cluster`() throws {
         let file = try variables("FELTD_JOIN=192.168.50.9\nFELTD_BACKEND=host-gw")
         #expect(file.unusable(in: try NetworkSettingsRequest().resolved()).isEmpty)
     }

@@ -43,7 +43,7 @@ import Testing
         #expect(receiver.route(packet: packet, sentTo: address, at: .zero) == .sendPacket(packet, to: endpoints[0]))
     }
 
-    @Test func `nothing is relayed from elsewhere, for a former member, over a second hop, or against --no-relay`()
+    @Test func `nothing is relayed from elsewhere, for a previous member, over a second hop, or against --no-relay`()
         throws
     {
         var (relay, refusing, frame) = (router(1), router(1, relays: false), try frame())

@@ -352,7 +352,7 @@ extension SimulatedCluster {
         #expect(cluster.nodes[0].gossip?.access?.waiting.map(\.nodeID) == [cluster.nodeID(at: stranger)])
     }
 
-    @Test func `a member that knows a new recovery code ignores an admin that the former code appoints`() throws {
+    @Test func `a member that knows a new recovery code ignores an admin that the previous code appoints`() throws {
         var cluster = try SimulatedCluster.managed(3)
         cluster.network.isConnected = { $0 != 2 && $1 != 2 }
         var options = RecoveryOptions()

@@ -5,7 +5,7 @@ package struct Authority: Sendable {
     /// Nil while the machine waits for its first roster. It then takes no peer's record, and allows no traffic.
     package let roster: Roster?
     /// False if the roster is that of a moved or restored disk, and does not admit this machine. It may be outdated, and
-    /// the members still trust the former machine's address. So the machine neither sends nor accepts any packet.
+    /// the members still trust the previous machine's address. So the machine neither sends nor accepts any packet.
     package let isMember: Bool
     private let verify: SignatureCheck
     private(set) var policy = AccessPolicy()

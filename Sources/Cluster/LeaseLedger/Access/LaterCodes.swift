@@ -2,15 +2,15 @@
 ///
 /// Every machine has pinned the first code's key, and earlier releases know no other. So that key still signs each
 /// appointment, and a later code only unlocks it. A machine that has heard of a later code also demands that code's
-/// signature, which makes the former ones useless.
+/// signature, which makes the previous ones useless.
 ///
-///     signature 64 · for each code: public key 32, the locked first key 32, the former code's signature 64
+///     signature 64 · for each code: public key 32, the locked first key 32, the previous code's signature 64
 package struct LaterCodes: Hashable, Sendable {
     package struct Link: Hashable, Sendable {
         package let key: [UInt8]
         /// The first code's private key, encrypted with this code.
         package let lockedSeed: [UInt8]
-        /// By the former code.
+        /// By the previous code.
         package var signature: [UInt8] = []
 
         package init(key: [UInt8], lockedSeed: [UInt8]) { (self.key, self.lockedSeed) = (key, lockedSeed) }

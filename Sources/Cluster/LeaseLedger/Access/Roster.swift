@@ -134,7 +134,7 @@ package struct Roster: Hashable, Sendable {
     package static let maxGroups = 16
     package static let longestGroup = 32
     package static let maxKeys = 8
-    package static let maxFormerNames = 4
+    package static let maxPreviousNames = 4
 
     package init(_ appointment: Appointment) { self.appointment = appointment }
 
@@ -198,7 +198,7 @@ package struct Roster: Hashable, Sendable {
         }
     }
 
-    /// The machines that a former roster had removed, and that this one lists because it knows nothing of that.
+    /// The machines that a previous roster had removed, and that this one lists because it knows nothing of that.
     package func undoneRemovals(of previous: Roster) -> [NodeID] {
         func count(_ node: NodeID, in roster: Roster) -> Int { roster.removals.count { $0.nodeID == node } }
         return previous.standingRemovals.map(\.nodeID).filter {
@@ -223,7 +223,8 @@ package struct Roster: Hashable, Sendable {
 /// revocations begin with their format's number instead.
 package enum AccessPurpose: String, CaseIterable, Sendable {
     case appointment, roster, voucher, knock, refusal, command, newKey, keyDigest, ticket, recovery
-    case formerSelf, rescue, cookie, laterCode, firstCode, edit
+    case previousSelf = "formerSelf"
+    case rescue, cookie, laterCode, firstCode, edit
 
     package func message(_ write: (inout ByteWriter) -> Void) -> [UInt8] {
         var writer = ByteWriter(reserving: 128)

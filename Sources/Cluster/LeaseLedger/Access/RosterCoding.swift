@@ -5,11 +5,11 @@ internal import Addressing
 ///     format 1 · recovery key 32 · generation 4 · admin 16 · admin's key 32 · recovery key's signature 64 ·
 ///     version 8 · earlier removals 4
 ///     1 hash of a cluster key 32 · 2 machine: nodeID 16, name, groups, subnet? 5, invitation? 4,
-///     [former names, is moving 1, count 1, endpoints, [has joined since the last apply 1]] ·
+///     [previous names, is moving 1, count 1, endpoints, [has joined since the last apply 1]] ·
 ///     3 invitation: key 32, groups, uses 2, expiry? 4, state 1 ·
 ///     4 rule: two parties (kind 1, name or nodeID), services (count 1, each as text); a receiver of kind 3 is a
 ///     container's name and another party ·
-///     5 removal: nodeID 16, name, invitation? 4, [former names, groups, subnet? 5, count 1, endpoints, fields of rules,
+///     5 removal: nodeID 16, name, invitation? 4, [previous names, groups, subnet? 5, count 1, endpoints, fields of rules,
 ///     a field 2 with the successor's nodeID] ·
 ///     6 later recovery codes: see `LaterCodes` · 7 the recovery line was shown: empty ·
 ///     8 edits: earlier ones 4, then fields of kind 1 · length 2 · id 8, a rule or a nodeID, groups ·

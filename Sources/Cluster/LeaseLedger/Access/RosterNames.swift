@@ -48,7 +48,7 @@ extension Roster {
 extension Roster.Machine {
     package mutating func rename(to new: String) {
         let previous = (formerNames + [name]).filter { !$0.isEmpty && $0 != new }
-        formerNames = previous.prefix(1) + previous.dropFirst().suffix(Roster.maxFormerNames - 1)
+        formerNames = previous.prefix(1) + previous.dropFirst().suffix(Roster.maxPreviousNames - 1)
         name = new
     }
 }

@@ -130,7 +130,7 @@ struct AccessOperations: Sendable {
         var proposal = try RosterProposal(
             .approve(node, replacing: replaced, undoingRemoval: request.undoRemoval == true), in: view,
             dryRun: request.dryRun, sparesContainers: request.force != true)
-        let claimed = view.gossip.access?.waiting.last { $0.nodeID == node }?.former
+        let claimed = view.gossip.access?.waiting.last { $0.nodeID == node }?.previous
         var result = proposal.result
         result.message = "\(view.label(of: node)) is listed\(result.changed ? "" : " already")"
         if let replaced {

@@ -60,7 +60,7 @@ extension ClusterView {
             row.knock = AccessInfo.Knock(
                 reason: "\(isRemoved ? .removed : machine.reason)", heardBy: name(of: machine.witness),
                 ageSeconds: Int((now - machine.heardAt).components.seconds))
-            row.knock?.claimsToHaveBeen = machine.former.map {
+            row.knock?.claimsToHaveBeen = machine.previous.map {
                 EventInfo.Party(node: name(of: $0), nodeID: $0.identifier)
             }
             return row
@@ -119,7 +119,7 @@ extension ClusterView {
 
     /// The same, in the place of the machine that this disk has belonged to, if there is one.
     private var approvalAsSuccessor: String {
-        approval + (gossip.access?.formerSelf.map { " --replace \($0.short)" } ?? "")
+        approval + (gossip.access?.previousSelf.map { " --replace \($0.short)" } ?? "")
     }
 
     private var recovery: String {
@@ -129,16 +129,16 @@ extension ClusterView {
     /// The first of the fixes that the words of the refusal name.
     private var fixOfRefusal: Fix {
         let reason = gossip.access?.refusal(at: now)?.reason
-        let former = newIdentity == nil ? nil : gossip.access?.formerSelf
+        let previous = newIdentity == nil ? nil : gossip.access?.previousSelf
         let wantsRecovery =
             newIdentity == nil
-            ? reason == .notInvited && setup.configuration.token?.isRecoveryLine == true : former == roster?.admin
+            ? reason == .notInvited && setup.configuration.token?.isRecoveryLine == true : previous == roster?.admin
         if wantsRecovery, reason != .removed {
             return .run(
                 "\(.leasectl) access recover -", note: "only to make this machine the admin; it reads the recovery code"
             )
         }
-        let option: String = reason == .removed ? " --undo-removal" : former.map { " --replace \($0.short)" } ?? ""
+        let option: String = reason == .removed ? " --undo-removal" : previous.map { " --replace \($0.short)" } ?? ""
         let place = Fix.Peer(node: "the admin", instance: adminInstance.name)
         return Fix.run("\(.leasectl) node approve \(gossip.nodeID.description)\(option)").on(place)
             .noting("if this machine should be a member")
@@ -148,7 +148,7 @@ extension ClusterView {
     private var newIdentity: String? {
         guard let access = gossip.access, let roster, access.isOutside, !access.hasNewInvitation else { return nil }
         let cause = "it has a new identity (a restored, copied or moved disk?)"
-        guard access.formerSelf != roster.admin else {
+        guard access.previousSelf != roster.admin else {
             return
                 "\(cause), and the disk was the admin's; to make it the admin again, run here: \(recovery) -"
         }

@@ -25,8 +25,8 @@ extension ClusterView {
     private func guestsLost(with node: NodeID, in roster: Roster) -> [String] {
         let machine = gossip.ledger?.table[node]?.record.name ?? roster.removal(of: node)?.name ?? name(of: node)
         let successor = roster.successor(of: node)
-        if successor == nodeID, gossip.access?.formerSelf == node {
-            // This disk has their list, but a client knows its machine by a key of the former identity.
+        if successor == nodeID, gossip.access?.previousSelf == node {
+            // This disk has their list, but a client knows its machine by a key of the previous identity.
             return routing.guests.clients.map { "the client \($0.name) is cut off; here: \(Self.renewal(of: $0.name))" }
         }
         let place = successor.map { $0 == nodeID ? "here" : "on \(name(of: $0))" } ?? "on a member"

@@ -240,7 +240,7 @@ extension ClusterView {
         let isFresh = (gossip.access?.isOutside == true || hasRecovered) && plan.base.machines[nodeID] == nil
         // A backup from before the admin was rebuilt takes the place of the rebuilt one.
         let rebuilt = plan.base.successor(of: nodeID) == plan.base.admin
-        let candidates = [gossip.access?.formerSelf, isFresh || rebuilt ? plan.base.admin : nil].compactMap(\.self)
+        let candidates = [gossip.access?.previousSelf, isFresh || rebuilt ? plan.base.admin : nil].compactMap(\.self)
         guard let previous = candidates.first(where: { plan.base.machines[$0] != nil }) else { return nil }
         return hasHeard(previous, plan) && request.local != true ? nil : previous
     }

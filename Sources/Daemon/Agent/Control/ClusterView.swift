@@ -332,7 +332,7 @@ struct ClusterView: Sendable {
         let isUnconfirmed = claim.claimClass == .isolated
         let hearsNobody = gossip.members.all.values.allSatisfy { $0.lastHeard == nil }
         guard setup.hasNewIdentity ? isUnconfirmed || hearsNobody : isUnconfirmed && hearsNobody else { return false }
-        // A record with this node's name is that of its former identity.
+        // A record with this node's name is that of its previous identity.
         return ledger.table.all.contains {
             $0.record.name != ledger.own.name && ledger.table.standingClaim(of: $0.nodeID) != nil
         }

@@ -62,7 +62,7 @@ struct GuestOperations: Sendable {
             if before.isEmpty { change.reserved = place.subnet.guestBlock }
             let reply = DeviceChange(
                 device: DeviceInfo(device, in: place.subnet), change: change,
-                former: previous.flatMap { $0 == device ? nil : DeviceInfo($0, in: place.subnet) })
+                previous: previous.flatMap { $0 == device ? nil : DeviceInfo($0, in: place.subnet) })
             return Decision(reply, effects: Self.log(change, of: "device \(name)"))
         }
     }

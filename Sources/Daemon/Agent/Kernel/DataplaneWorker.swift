@@ -52,7 +52,7 @@ actor DataplaneWorker {
         /// The bridge of --cni-conf, if that is given.
         let bridge: String?
         /// The network that the subnet file names.
-        let former: IPv4Block?
+        let previous: IPv4Block?
         let previousIPv6: AnyIPBlock?
         /// The networks of clusters that the machine has left. Leaving removes the subnet file, but not the devices.
         let left: [(network: IPv4Block, ipv6: AnyIPBlock)]
@@ -61,7 +61,7 @@ actor DataplaneWorker {
     /// The first resource of this network that another program or the LAN uses already. Nil if there is none, or if
     /// that cannot be determined.
     func conflict(_ configuration: DataplaneConfiguration, on machine: Machine) -> DataplaneError? {
-        let (former, bridge) = (machine.former, machine.bridge)
+        let (previous, bridge) = (machine.previous, machine.bridge)
         guard configuration.changesKernel else { return nil }
         do {
             if !machine.isMember {
@@ -75,22 +75,22 @@ actor DataplaneWorker {
             let network = configuration.settings.pool.network
             // Before the claim, which would protect the remains of a cluster with the same network.
             for left in machine.left {
-                try driver.removeFormer(left.network, ipv6Network: left.ipv6, of: configuration.instance)
+                try driver.removePrevious(left.network, ipv6Network: left.ipv6, of: configuration.instance)
             }
             try driver.claim(
                 .init(
                     network: network, tunnel: configuration.claimedTunnel, bridge: bridge,
                     subnetFile: machine.subnetFile))
-            // After the claim only this daemon uses the subnet file, so the former network was its own.
-            if let former, !former.overlaps(network) {
-                try driver.removeFormer(former, ipv6Network: machine.previousIPv6, of: configuration.instance)
-                try driver.checkSubnetFile(machine.subnetFile, of: former, written: machine.lease)
+            // After the claim only this daemon uses the subnet file, so the previous network was its own.
+            if let previous, !previous.overlaps(network) {
+                try driver.removePrevious(previous, ipv6Network: machine.previousIPv6, of: configuration.instance)
+                try driver.checkSubnetFile(machine.subnetFile, of: previous, written: machine.lease)
             }
             try driver.checkFlannel(configuration, written: machine.lease)
-            if former?.overlaps(network) != true {
+            if previous?.overlaps(network) != true {
                 try driver.checkLeftovers(configuration, isMember: machine.isMember)
             }
-            let own = [network, former].compactMap(\.self) + machine.left.map(\.network)
+            let own = [network, previous].compactMap(\.self) + machine.left.map(\.network)
             if let bridge { try driver.checkBridge(bridge, for: own) }
             try driver.checkConflicts(configuration, underlay: machine.underlay)
             try driver.raiseFence(configuration)

@@ -135,7 +135,7 @@ struct DaemonContext: Sendable {
             isMember: isMember, underlay: underlay, subnetFile: subnetFile.path,
             lease: previous.address.map { FlannelSetup(address: $0, place: previous.path) },
             bridge: configuration.cniConfiguration.map { _ in configuration.instance.bridge },
-            former: previous.network, previousIPv6: previous.ipv6Network,
+            previous: previous.network, previousIPv6: previous.ipv6Network,
             left: isMember ? [] : configuration.leftNetworks)
         let conflict = await dataplane.conflict(plan, on: machine)
         return conflict.map { StartFailure("\($0)", status: StartFailure.usage) }

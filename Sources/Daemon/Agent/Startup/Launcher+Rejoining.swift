@@ -7,7 +7,7 @@ internal import POSIX
 /// Lets a machine follow a token into another cluster, if it loses nothing by that.
 extension Launcher {
     /// Sets the stored cluster aside if the token is of another one.
-    func leaveFormerCluster() throws(StartFailure) {
+    func leavePreviousCluster() throws(StartFailure) {
         guard let token = configuration.token else { return }
         let reader = LeaseStoreReader(stateDirectory: configuration.stateDirectory)
         guard reader.daemonPresence == .down, let state = try? reader.readAll() else { return }
@@ -15,7 +15,7 @@ extension Launcher {
         guard let known = keys?.clusterID ?? state.clusterID, known != token.clusterID else { return }
         guard state.mayChangeCluster(keys) else { return }
         do {
-            let folder = try FormerCluster.setAside(known, in: configuration.stateDirectory)
+            let folder = try PreviousCluster.setAside(known, in: configuration.stateDirectory)
             log.notice(
                 "this machine joins the token's cluster; the files of its former one are kept in \(folder)",
                 id: "cluster-changed", ["path": folder])

@@ -109,7 +109,7 @@ package struct Launcher: Sendable {
 
     private func openStore() throws(StartFailure) -> OpenedStore {
         let directory = configuration.stateDirectory
-        try leaveFormerCluster()
+        try leavePreviousCluster()
         do {
             let store = try LeaseStore(stateDirectory: directory)
             if case .openedFresh(let setAside) = store.opening {
@@ -271,7 +271,7 @@ extension Launcher {
                     let renewed = Identity(privateKey: stored.privateKey, fingerprint: complete)
                 {
                     // If the disk refuses it, the next start tries again.
-                    try? file.replace(with: renewed, keepingFormer: isOfRelease02)
+                    try? file.replace(with: renewed, keepingPrevious: isOfRelease02)
                 }
                 recognise(identity, in: &session)
                 return identity

@@ -163,10 +163,10 @@ extension Launcher {
         _ identity: NodeIdentity, _ own: OwnState, _ session: Session, _ settings: NetworkSettings,
         _ vtepMAC: MACAddress, _ fingerprint: UInt64, sequence: UInt64, security: NodeSecurity?
     ) -> NodeRecord {
-        let former = own.record?.record
+        let previous = own.record?.record
         // A site boots without its uplink, so the name is resolved later.
-        let isNamed = configuration.publicName != nil && former?.publicName == configuration.publicName
-        let publicAddress = configuration.publicIP ?? (isNamed ? former?.publicIP : nil)
+        let isNamed = configuration.publicName != nil && previous?.publicName == configuration.publicName
+        let publicAddress = configuration.publicIP ?? (isNamed ? previous?.publicIP : nil)
         let publicIP = publicAddress ?? session.attachment.underlay.address
         var record = NodeRecord(
             nodeID: identity.nodeID, publicKey: identity.publicKey,
@@ -188,10 +188,10 @@ extension Launcher {
         record.knowsContacts = true
         record.keepsBudget = true
         record.isMetered = configuration.isMetered
-        record.contact = configuration.isMetered ? former?.contact : nil
+        record.contact = configuration.isMetered ? previous?.contact : nil
         record.publicName = configuration.publicName
-        record.guestMark = former?.guestMark ?? 0
-        record.isBehindNAT = former?.isBehindNAT == true && former?.publicIP == publicIP
+        record.guestMark = previous?.guestMark ?? 0
+        record.isBehindNAT = previous?.isBehindNAT == true && previous?.publicIP == publicIP
         return record
     }
 
@@ -215,19 +215,19 @@ extension Launcher {
         }
         gossipConfiguration.storedPaths = context.storedPaths.endpoints
         gossipConfiguration.movedPorts = context.storedPaths.movedPorts
-        let former = formerSelf(session, context, earlier: earlier)
+        let previous = previousSelf(session, context, earlier: earlier)
         if let file = context.keyRing, let crypto = context.cryptography {
             var stored = file.access
             stored?.backupRoster = (try? KeysFile.backupRoster(in: configuration.stateDirectory).read()) ?? []
             gossipConfiguration.access = AccessKeeper(
                 identity: ledgerIdentity, name: configuration.name, crypto: crypto, stored: stored,
                 invited: token?.invitation?.seed.map { crypto.voucher(for: identity.nodeID, invitationSeed: $0) },
-                former: former?.identity)
+                previous: previous?.identity)
             gossipConfiguration.access?.hasNames = configuration.hasNames
         }
-        // While it waits for approval, the machine goes on with its former subnet, and its containers with their addresses.
+        // While it waits for approval, the machine goes on with its previous subnet, and its containers with their addresses.
         let isWaiting = gossipConfiguration.access.map { $0.isOutside && !$0.hasNewInvitation } == true
-        let predecessor = isWaiting ? former?.record : nil
+        let predecessor = isWaiting ? previous?.record : nil
         if let subnet = predecessor?.claim?.subnet { gossipConfiguration.hint = subnet }
         gossipConfiguration.founding =
             token != nil || context.keyRing?.access != nil ? .never : session.hasLostDatabase ? .afterTimeout : .freely
@@ -253,11 +253,11 @@ extension Launcher {
     }
 
     /// The machine that this disk has belonged to, if the stored roster does not list its present identity.
-    /// - Parameter earlier: the owner of the database at this start. Later starts go by the former identity's file, or
+    /// - Parameter earlier: the owner of the database at this start. Later starts go by the previous identity's file, or
     ///   else by the name.
-    private func formerSelf(
+    private func previousSelf(
         _ session: Session, _ context: DaemonContext, earlier: NodeID?
-    ) -> (identity: FormerSelf, record: SignedRecord)? {
+    ) -> (identity: PreviousSelf, record: SignedRecord)? {
         guard let access = context.keyRing?.access, case let roster = access.unverifiedRoster,
             roster?.machines[context.firstRecord.nodeID] == nil
         else { return nil }
@@ -271,7 +271,7 @@ extension Launcher {
         let byID = ([earlier] + kept.map(\.nodeID)).compactMap { node in records.first { $0.nodeID == node } }.first
         guard let record = byID ?? records.first(where: { $0.record.name == configuration.name }) else { return nil }
         let identity = kept.first { $0.nodeID == record.nodeID }?.forLedger(clusterID: context.clusterID)
-        return (FormerSelf(nodeID: record.nodeID, identity: identity), record)
+        return (PreviousSelf(nodeID: record.nodeID, identity: identity), record)
     }
 
     /// This cluster's records were verified before they were stored. Whether the disk has changed them since is checked
@@ -280,7 +280,7 @@ extension Launcher {
         state.clusterID == clusterID && state.settingsAgreed
     }
 
-    /// A node that lost its database knows no peer to ask. Its former peers probe it every few seconds and know what it
+    /// A node that lost its database knows no peer to ask. Its previous peers probe it every few seconds and know what it
     /// held, so it waits longer for them.
     private func joinTimeout(_ session: Session) -> Duration {
         session.hasLostDatabase ? max(configuration.joinTimeout, .seconds(8)) : configuration.joinTimeout

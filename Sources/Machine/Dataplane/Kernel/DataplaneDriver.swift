@@ -121,7 +121,7 @@ package final class DataplaneDriver {
         } catch {
             report.notes.append(DataplaneNote(subject: DataplaneNote.clients, message: "\(error)"))
             input.guests?.clients = []
-            // A device that stayed would keep its former peers.
+            // A device that stayed would keep its previous peers.
             _ = try? clients.reconcile(nil, ownership, addresses: addresses, report: &report)
         }
         try proxies.reconcile(input.guests, ownership, addresses: addresses, report: &report)
@@ -322,7 +322,7 @@ package final class DataplaneDriver {
 
     /// Removes the remains of a network that this instance served before it was set up for another one, unless a
     /// running feltd serves that network.
-    package func removeFormer(_ network: IPv4Block, ipv6Network: AnyIPBlock? = nil, of instance: Instance)
+    package func removePrevious(_ network: IPv4Block, ipv6Network: AnyIPBlock? = nil, of instance: Instance)
         throws(DataplaneError)
     {
         guard !NetworkClaim.all().contains(where: { $0.network.overlaps(network) }),

@@ -175,7 +175,7 @@ func missingAddresses(_ wanted: [AnyIPAddress], on device: Link, _ addresses: [I
     }
 }
 
-/// Sets this node's addresses, and removes former ones: single addresses within the cluster's network, or at the start
+/// Sets this node's addresses, and removes previous ones: single addresses within the cluster's network, or at the start
 /// of an IPv6 subnet.
 private func addressChanges(
     _ wanted: [AnyIPAddress], _ device: Link, _ addresses: [InterfaceAddress], network: IPv4Block
@@ -200,10 +200,10 @@ private func routeChanges(_ desired: DesiredState, _ observed: ObservedState) ->
     // Routes that replace one of ours, or another program's route that precedes ours.
     var put: [Route] = []
     var removed: [Route] = []
-    var former = Dictionary(grouping: observed.routes, by: \.place)
+    var previous = Dictionary(grouping: observed.routes, by: \.place)
     let others = Dictionary(observed.routesInFront.map { ($0.place, $0) }) { first, _ in first }
     for wanted in desired.routes {
-        let found = former.removeValue(forKey: wanted.place) ?? []
+        let found = previous.removeValue(forKey: wanted.place) ?? []
         let other = others[wanted.place]
         guard other != nil || found.isEmpty else {
             replace(found, by: wanted, &put, &removed)
@@ -213,7 +213,7 @@ private func routeChanges(_ desired: DesiredState, _ observed: ObservedState) ->
         if other?.isConnected ?? true { added.append(wanted) } else { put.append(wanted) }
         removed += found.filter { $0 != wanted }
     }
-    removed += observed.routes.filter { former[$0.place] != nil }
+    removed += observed.routes.filter { previous[$0.place] != nil }
     var changes = covered.map { KernelChange.removeRoute($0) }
     changes += added.map { .addRoute($0) }
     changes += put.map { .putRoute($0) }

@@ -183,7 +183,7 @@ protocol TunnelKeeper: AnyObject {
     /// Called before routes lead to new peers.
     func addPeers(_ desired: DesiredState, to device: Link, report: inout ReconcileReport) throws(DataplaneError)
 
-    /// Called once no route leads to former peers.
+    /// Called once no route leads to previous peers.
     func removePeers(besides desired: DesiredState, from device: Link, report: inout ReconcileReport)
         throws(DataplaneError)
 }

@@ -62,7 +62,7 @@ package struct FirewallTable: Hashable, Sendable {
         guard rules.isEmpty, try Self.all().contains(where: { $0.family == family && $0.name == name }) else {
             return rules
         }
-        // While a table is being replaced, the kernel finds only the former one by that name, without its rules.
+        // While a table is being replaced, the kernel finds only the previous one by that name, without its rules.
         return try self.rules(askingByName: false)
     }
 

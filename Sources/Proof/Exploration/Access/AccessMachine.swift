@@ -52,12 +52,12 @@ struct RunningMachine {
 
     init(_ machine: AccessMachine, pool: SubnetPool, stolen: NodeID, mutant: AccessMutant?) {
         let identity = machine.identity
-        let former =
-            machine.identityOffset == 0 ? nil : FormerSelf(nodeID: AccessMachine.identity(machine.index).nodeID)
+        let previous =
+            machine.identityOffset == 0 ? nil : PreviousSelf(nodeID: AccessMachine.identity(machine.index).nodeID)
         (stored, self.stolen, self.mutant) = (machine, stolen, mutant)
         keeper = AccessKeeper(
             identity: identity, name: "m\(machine.index)", crypto: ModelCryptography(identity, mutant: mutant),
-            stored: machine.state, former: former)
+            stored: machine.state, previous: previous)
         ledger = LeaseLedger(
             identity: identity, pool: pool, own: AccessMachine.record(machine.index + machine.identityOffset).record,
             reserved: 1)
@@ -126,7 +126,7 @@ struct RunningMachine {
         reports = []
     }
 
-    /// Asks the members for their rosters, and becomes the admin in place of the former one.
+    /// Asks the members for their rosters, and becomes the admin in place of the previous one.
     mutating func rebuildAdmin(asking members: [RunningMachine]) {
         handle(.survey(SimulatedCluster.recoverySeed))
         for var member in members { member.call(&self) }

@@ -187,7 +187,7 @@ enum BridgeChecks {
         "ip address replace \(gateway.address) dev \(gateway.bridge.asShellWord) nodad"
     }
 
-    /// Containers of a former subnet whose bridge has moved on, as it does when CNI starts the next container.
+    /// Containers of a previous subnet whose bridge has moved on, as it does when CNI starts the next container.
     static func stranded(_ facts: Facts) -> [Finding] {
         let traces = (facts.addresses + OverlapChecks.foreignRoutes(facts).map(\.place)).filter { $0.containers > 0 }
         let untraced = facts.evidence(of: Detectors.containersStale).filter { container in
@@ -318,7 +318,7 @@ enum OverlapChecks {
         }
     }
 
-    /// Running containers in a subnet that this node does not hold, mostly its former one. To remove their route or
+    /// Running containers in a subnet that this node does not hold, mostly its previous one. To remove their route or
     /// their bridge's address would cut them off.
     private static func leftContainers(_ place: Facts.Foreign, _ facts: Facts) -> Finding? {
         guard place.containers > 0, place.block.prefixLength >= facts.subnetLength,
@@ -358,7 +358,7 @@ enum OverlapChecks {
             if pool.owner == .docker, pool.settings?["default-address-pools"] != nil,
                 pool.block.prefixLength == facts.subnetLength
             {
-                // This node's former subnet, from `leasectl network docker --compose`.
+                // This node's previous subnet, from `leasectl network docker --compose`.
                 return finding(
                     fix: .run("\(.leasectl) network docker", note: "then restart Docker and recreate the projects"))
             }
@@ -370,7 +370,7 @@ enum OverlapChecks {
                 return Finding(problem, subject: subject, what: what, why: why, by: remedy, reload: reload)
             }
             if let name = pool.network?.asShellWord {
-                // This node's former subnet, or that of a network that was never removed.
+                // This node's previous subnet, or that of a network that was never removed.
                 if pool.isOfLeasectl {
                     return finding(fix: .run("\(.leasectl) network podman --name \(name)"))
                 }

@@ -72,7 +72,7 @@ extension AttachedContainer {
     }
 }
 
-/// Containers that were taken off the former network and are not on the new one yet. The file survives a failure
+/// Containers that were taken off the previous network and are not on the new one yet. The file survives a failure
 /// between the two, so that the next run connects them.
 struct UnconnectedContainers {
     let path: String

@@ -8,9 +8,9 @@ struct DockerOptions: Equatable {
     /// - Parameters:
     ///   - individual: whether to write a variable for each option.
     ///   - combined: the name of the variable for all options together. Nil leaves it out.
-    ///   - former: the variable's present value. The options are appended to it.
+    ///   - previous: the variable's present value. The options are appended to it.
     ///   - masquerading: whether to include --ip-masq.
-    func environment(individual: Bool, combined: String?, former: String, masquerading: Bool) -> String {
+    func environment(individual: Bool, combined: String?, previous: String, masquerading: Bool) -> String {
         var options = [("DOCKER_OPT_BIP", "--bip=\(lease.gateway)/\(lease.subnet.prefixLength)")]
         if masquerading, let byFelt = lease.masquerading {
             options.append(("DOCKER_OPT_IPMASQ", "--ip-masq=\(!byFelt)"))
@@ -22,7 +22,7 @@ struct DockerOptions: Equatable {
             for (name, value) in options { text += "\(name)=\"\(value)\"\n" }
         }
         if let combined {
-            text += "\(combined)=\"\(former.isEmpty ? "" : former + " ")\(options.map { " " + $0.1 }.joined())\"\n"
+            text += "\(combined)=\"\(previous.isEmpty ? "" : previous + " ")\(options.map { " " + $0.1 }.joined())\"\n"
         }
         return text
     }

@@ -50,7 +50,7 @@ struct DockerOptionsCommand: ParsableCommand {
         let found = DockerOptions(lease: try .read(subnetFile ?? options.subnetFile))
         let text = found.environment(
             individual: individual || !combined, combined: combined || !individual ? key : nil,
-            former: try former(), masquerading: !withoutMasquerading)
+            previous: try previous(), masquerading: !withoutMasquerading)
         guard let dockerFile, !dryRun else { return Console.print(text) }
         try replace(dockerFile, text)
     }
@@ -65,7 +65,7 @@ struct DockerOptionsCommand: ParsableCommand {
 
     /// The variable's present value, which stays in front of the options as with mk-docker-opts.sh. Rejects characters
     /// that would end the quotes.
-    private func former() throws(DocumentError) -> String {
+    private func previous() throws(DocumentError) -> String {
         guard combined || !individual else { return "" }
         let value = ProcessInfo.processInfo.environment[key] ?? ""
         guard !value.unicodeScalars.contains(where: { "\"\\`$\n\r".unicodeScalars.contains($0) }) else {

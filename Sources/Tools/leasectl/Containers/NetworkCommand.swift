@@ -229,7 +229,7 @@ struct NetworkCommand: ParsableCommand {
             if isGone || isThere {
                 connected(container)
             } else if reason.contains("matching network mode") {
-                // Docker refers to the former network by its ID.
+                // Docker refers to the previous network by its ID.
                 connected(container)
                 result.toRecreate.append(container)
             } else {

@@ -340,7 +340,7 @@ struct RuntimeNetwork {
         }
     }
 
-    /// Gives a running container its former MAC address, for which `docker network connect` has no option.
+    /// Gives a running container its previous MAC address, for which `docker network connect` has no option.
     /// - Returns: whether Docker has forgotten that address.
     func restoreMAC(of previous: Container) -> Bool {
         // Before release 28, Docker derives the MAC address from the IP address unless the user chose one.

@@ -74,7 +74,7 @@ struct AddDevice: ParsableCommand {
                 "\(result.change.fullName ?? device.name) is \(device.address?.description ?? "-"), and leads to \(device.words)"
             )
         }
-        if let former = result.former { guest.note("until now it led to \(former.words)") }
+        if let previous = result.former { guest.note("until now it led to \(previous.words)") }
         if result.change.state == .resumed { guest.note("until now it was suspended after a restore") }
         if calls, OtherFirewalls.hasFirewalld { try explainFirewalld(for: device) }
         try guest.finish(result.change)

@@ -146,7 +146,7 @@ final class NameWatcher {
                 (reported, pause) = ("\(error)", .seconds(1))
                 file.dropEnded()
             }
-            // A listing waits for a container that restarts, which would find its former address under its name.
+            // A listing waits for a container that restarts, which would find its previous address under its name.
             guard let hasEvents = events?.wait(atMost: pause, onChange: file.dropEnded), !isStopped else { return }
             if hasEvents { lastEvent = .now }
         }

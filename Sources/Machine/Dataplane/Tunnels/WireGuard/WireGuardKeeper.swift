@@ -84,7 +84,7 @@ final class WireGuardKeeper: TunnelKeeper {
         guard link.kind == WireGuardTunnel.deviceKind else { throw .deviceTaken(link.name) }
         try peers.read(link.index)
         if peers.device.privateKey == nil || peers.device.privateKey == configuration.wireGuard?.privateKey { return }
-        // The key is that of this machine's former identity, or of another network. All unnamed networks have the same
+        // The key is that of this machine's previous identity, or of another network. All unnamed networks have the same
         // alias, so a device without routes may belong to any feltd that runs.
         let network = configuration.settings.pool.network
         let isIdle = try kernel.withSocket { try $0.served(by: [link])[link.index] == nil }

@@ -2,7 +2,7 @@ internal import Addressing
 internal import POSIX
 
 /// The files of a cluster that a machine no longer belongs to.
-package enum FormerCluster {
+package enum PreviousCluster {
     /// Moves them into <state-dir>/former-<cluster>. The identity stays. Call this before the store is opened.
     /// - Returns: that folder.
     package static func setAside(_ clusterID: UInt64, in stateDirectory: String) throws(StoreError) -> String {

@@ -79,17 +79,17 @@ package struct Prober: Sendable {
         /// The number in the probes. Nil while no answer is awaited.
         var number: UInt64?
         var test: ReachTest?
-        var search: SizeSearch?
+        var sizeSearch: SizeSearch?
         var awaitsReport = false
         var testedAt: Instant?
         /// The tests in a row without an answer. Between them, single probes find out when the path is back.
         var unansweredTests = 0
         var nextTest: Instant?
-        var nextSearch: Instant?
+        var nextSizeSearch: Instant?
         /// The MTU of the peer's route to this node.
         var theirLimit = 0
 
-        var isTesting: Bool { test != nil || search != nil }
+        var isTesting: Bool { test != nil || sizeSearch != nil }
 
         /// Whether `pause` has passed since the last test or single probe.
         func hasPaused(for pause: Duration, _ now: Instant) -> Bool { testedAt.map { now - $0 >= pause } ?? true }
@@ -266,7 +266,7 @@ package struct Prober: Sendable {
 
     private mutating func retest(_ node: NodeID, isWaking: Bool = false, _ policy: PathPolicy, _ now: Instant) {
         guard let peer = peers[node] else { return }
-        peers[node]?.nextSearch = nil
+        peers[node]?.nextSizeSearch = nil
         guard !peer.isTesting else { return }
         peers[node]?.test = ReachTest(lostHandshakes: max(policy.lostHandshakes, isWaking ? 2 : 1))
         turns[node]?.isQueued = true
@@ -276,7 +276,7 @@ package struct Prober: Sendable {
     private mutating func remeasure(_ node: NodeID, _ policy: PathPolicy, _ now: Instant) {
         measurements[node] = nil
         // Abandons a running search for the path's width, which relies on a test from before the request.
-        if peers[node]?.search.take() != nil { peers[node]?.number = nil }
+        if peers[node]?.sizeSearch.take() != nil { peers[node]?.number = nil }
         retest(node, policy, now)
         skipQueue(node, now)
     }
@@ -317,10 +317,10 @@ package struct Prober: Sendable {
             if turns[node]?.isQueued == true, !queuedTests.spend(at: now) { continue }
             _ = steps.spend(at: now)
             turns[node]?.isQueued = false
-            if peers[node]?.search == nil {
+            if peers[node]?.sizeSearch == nil {
                 advanceTest(of: node, roundTrip(node), policy(node), now)
             } else {
-                advanceSearch(of: node, roundTrip(node), policy, now)
+                advanceSizeSearch(of: node, roundTrip(node), policy, now)
             }
         }
         nextDeadline = readsTargetsAt
@@ -393,10 +393,10 @@ package struct Prober: Sendable {
             pause = pauseAfterTest(policy)
         } else {
             peer.nextTest = now + pauseAfterFailure(of: peer, policy)
-            (peer.nextSearch, peer.unansweredTests) = (nil, peer.unansweredTests + 1)
+            (peer.nextSizeSearch, peer.unansweredTests) = (nil, peer.unansweredTests + 1)
         }
-        if outcome.hasPassed, !isMeasured(node, peer, policy, now), peer.nextSearch.map({ $0 <= now }) ?? true {
-            peer.search = SizeSearch(widest: peer.target.mtu, expected: limit(to: node))
+        if outcome.hasPassed, !isMeasured(node, peer, policy, now), peer.nextSizeSearch.map({ $0 <= now }) ?? true {
+            peer.sizeSearch = SizeSearch(widest: peer.target.mtu, expected: limit(to: node))
             pause = .zero
         }
         peers[node] = peer
@@ -415,8 +415,8 @@ package struct Prober: Sendable {
     private mutating func acceptAnswer(_ probe: Probe, _ policy: PathPolicy, _ now: Instant) {
         let node = probe.sender
         guard let peer = peers[node], let turn = turns[node], peer.number == probe.number else { return }
-        guard peer.search != nil else { return endTest(of: node, .passed(at: now), policy, now) }
-        if peers[node]?.search?.noteAnswer(size: probe.size) == true {
+        guard peer.sizeSearch != nil else { return endTest(of: node, .passed(at: now), policy, now) }
+        if peers[node]?.sizeSearch?.noteAnswer(size: probe.size) == true {
             schedule(node, at: min(turn.due, now + Self.shortPause))
         }
     }
@@ -432,7 +432,7 @@ package struct Prober: Sendable {
         guard probe.limit != peer.theirLimit else { return }
         // The peer has found another width, so this end measures too: most paths are equally wide in both directions.
         peers[probe.sender]?.theirLimit = probe.limit
-        peers[probe.sender]?.nextSearch = nil
+        peers[probe.sender]?.nextSizeSearch = nil
         if !peer.isTesting { schedule(probe.sender, at: min(turn.due, now + .seconds(1))) }
     }
 
@@ -462,7 +462,7 @@ package struct Prober: Sendable {
         return isSamePath && !isNarrower
     }
 
-    private mutating func advanceSearch(
+    private mutating func advanceSizeSearch(
         of node: NodeID, _ roundTrip: RoundTrip, _ policyOf: (NodeID) -> PathPolicy, _ now: Instant
     ) {
         // Gives a path that was measured before time to leave its relay. A path on demand wakes there, and most leave.
@@ -470,17 +470,17 @@ package struct Prober: Sendable {
             let settledAt = peer.since + max(.seconds(2), roundTrip.timeout * 5)
             if now < settledAt { return schedule(node, at: settledAt) }
         }
-        guard let step = peers[node]?.search?.nextRound(), let peer = peers[node] else { return }
+        guard let step = peers[node]?.sizeSearch?.nextRound(), let peer = peers[node] else { return }
         let target = peer.target
         let policy = policyOf(node)
         // All searches together send about 30 bytes a second.
-        var untilSearch = jittered(.seconds(peers.count * target.mtu / 28)) * policy.measurementFactor
+        var untilSizeSearch = jittered(.seconds(peers.count * target.mtu / 28)) * policy.measurementFactor
         var untilTest = pauseAfterTest(policy)
         switch step {
         case .send(let sizes):
             for size in sizes { send(to: node, size: size) }
             return schedule(node, at: now + max(Self.roundLimit, roundTrip.timeout * 2))
-        case .abandoned: (untilSearch, untilTest) = (interval * 4, .zero)
+        case .abandoned: (untilSizeSearch, untilTest) = (interval * 4, .zero)
         case .found(let size):
             if let lifetime = policy.measurementLifetime {
                 measurements[node] = Measurement(
@@ -499,9 +499,9 @@ package struct Prober: Sendable {
             // Tests again at once, because the next probe tells the peer.
             untilTest = .zero
         }
-        peers[node]?.search = nil
+        peers[node]?.sizeSearch = nil
         peers[node]?.number = nil
-        peers[node]?.nextSearch = now + untilSearch
+        peers[node]?.nextSizeSearch = now + untilSizeSearch
         schedule(node, at: now + untilTest)
     }
 }

@@ -80,7 +80,7 @@ struct FailureDetector: Sendable {
         case inform(LivenessUpdate, to: Destination)
         case show([LivenessUpdate], to: Destination)
         /// This member was down and may be back.
-        case contacted(NodeID)
+        case reprobed(NodeID)
         /// Broadcast the liveness of this member or of the node itself.
         case spread(NodeID)
         case joined(NodeID, Liveness)
@@ -151,7 +151,7 @@ struct FailureDetector: Sendable {
     /// The other members, in no particular order.
     private var down: [NodeID] = []
     private var nextReconnect: Instant?
-    private var contacts = ContactQueue()
+    private var reprobes = ReprobeQueue()
 
     /// Collected while an input is handled.
     private var effects: [Effect] = []
@@ -257,7 +257,7 @@ struct FailureDetector: Sendable {
         for subject in guardians.advance(members, live: order.members, now) where beginProbe(of: subject, now) {
             guardians.noteProbe(of: subject, now)
         }
-        advanceContacts(now)
+        advanceReprobes(now)
         pingFixedHelpers(now)
         reviewMeteredMembers(now)
     }
@@ -265,7 +265,7 @@ struct FailureDetector: Sendable {
     /// The latest time for the next `handle(.tick)`. Nil if only another input can change anything.
     var nextDeadline: Instant? {
         [
-            nextProbe, probes.lazy.map(\.nextStep).min(), nextReconnect, contacts.nextDeadline, nextKeepalive,
+            nextProbe, probes.lazy.map(\.nextStep).min(), nextReconnect, reprobes.nextDeadline, nextKeepalive,
             suspicions.earliestDeadline, pings.earliestDeadline, nextReview, guardians.nextDeadline,
         ].lazy.compactMap { $0 }.min()
     }
@@ -278,7 +278,7 @@ struct FailureDetector: Sendable {
         suspicions[subject] = nil
         accusers[subject] = nil
         guardians.remove(subject)
-        contacts.remove(subject)
+        reprobes.remove(subject)
         pings = pings.filter { $0.value.target != subject }
         probes.removeAll { $0.target == subject }
     }
@@ -475,8 +475,8 @@ struct FailureDetector: Sendable {
             let wasLive = member.liveness.isLive
             change(header.sender, to: .alive, header.incarnation, accuser: nil, now)
             if !wasLive { showView(to: header.sender, at: source, now) }
-        } else if member.liveness != .alive, now - (member.lastContact ?? .zero) > .milliseconds(200) {
-            members[header.sender]?.lastContact = now
+        } else if member.liveness != .alive, now - (member.lastReprobe ?? .zero) > .milliseconds(200) {
+            members[header.sender]?.lastReprobe = now
             if let rumour = update(of: header.sender) { effects.append(.inform(rumour, to: source)) }
             // An overloaded member sends many datagrams before it reads the first view.
             let isViewDue = member.lastView.map { now - $0 >= Self.viewPause } ?? true
@@ -509,7 +509,7 @@ struct FailureDetector: Sendable {
             if member.isOverridden(byLifeAt: update.incarnation) {
                 change(update.nodeID, to: .alive, update.incarnation, accuser: nil, now)
             } else if !member.liveness.isLive, update.incarnation == member.incarnation {
-                contacts.add(update.nodeID, now)
+                reprobes.add(update.nodeID, now)
             }
         case .suspect: suspect(update, now)
         case .unreachable, .left:
@@ -753,7 +753,7 @@ struct FailureDetector: Sendable {
         guard let due = nextKeepalive, due <= now else { return }
         nextKeepalive = now + Self.keepaliveInterval
         for helper in fixedHelpers(of: nodeID) where members[helper]?.hasPath == false && pings.count < Self.maxPings {
-            ping(helper, newSequence(), .contact, deadline: now + wait(for: helper, atLeast: .seconds(1)), now)
+            ping(helper, newSequence(), .reprobe, deadline: now + wait(for: helper, atLeast: .seconds(1)), now)
         }
     }
 
@@ -777,12 +777,12 @@ struct FailureDetector: Sendable {
             if let running = probe {
                 adjustHealth(by: -1)
                 if sender != running.target, members[running.target]?.liveness == .suspect {
-                    contacts.add(running.target, now)
+                    reprobes.add(running.target, now)
                 }
                 probes.removeAll { $0.sequence == sequence }
             }
         case .relay(let origin, let theirSequence): effects.append(.acknowledge(sequence: theirSequence, to: origin))
-        case .check, .contact, .inquiry: break
+        case .check, .reprobe, .inquiry: break
         }
         pings[sequence] = nil
     }
@@ -811,7 +811,7 @@ struct FailureDetector: Sendable {
             case .relay(let origin, let theirSequence):
                 effects.append(.acknowledgeNegatively(sequence: theirSequence, to: origin))
             case .check: accuse(ping.target, at: ping.incarnation, now)
-            case .probe, .contact, .inquiry: break
+            case .probe, .reprobe, .inquiry: break
             }
         }
     }
@@ -831,24 +831,24 @@ struct FailureDetector: Sendable {
         let unheard = down + live.filter { members[$0]?.isAssumed == true }
         var shuffled = unheard.shuffled(using: &random)
         _ = shuffled.partition { members[$0]?.isWatched != true }
-        for subject in shuffled.prefix(ContactQueue.batch) { contacts.add(subject, now) }
+        for subject in shuffled.prefix(ReprobeQueue.batch) { reprobes.add(subject, now) }
     }
 
-    private mutating func advanceContacts(_ now: Instant) {
+    private mutating func advanceReprobes(_ now: Instant) {
         if let due = nextReconnect, due <= now {
             nextReconnect = down.isEmpty ? nil : now + random.jittered(timing.reconnect)
-            if isSynchronised, let subject = down.randomElement(using: &random), isWorthContacting(subject, now) {
-                contact(subject, now)
+            if isSynchronised, let subject = down.randomElement(using: &random), isWorthReprobing(subject, now) {
+                reprobe(subject, now)
             }
         }
-        guard let due = contacts.nextDeadline, due <= now else { return }
-        for subject in contacts.takeBatch(members, now) { contact(subject, now) }
+        guard let due = reprobes.nextDeadline, due <= now else { return }
+        for subject in reprobes.takeBatch(members, now) { reprobe(subject, now) }
         // The next series leaves time for the answers to this one.
         planReprobes(now + .seconds(1))
-        contacts.planNextBatch(now)
+        reprobes.planNextBatch(now)
     }
 
-    private mutating func isWorthContacting(_ subject: NodeID, _ now: Instant) -> Bool {
+    private mutating func isWorthReprobing(_ subject: NodeID, _ now: Instant) -> Bool {
         guard let member = members[subject], now - member.since >= Self.longAbsence, isBehindNAT else { return true }
         return Int.random(in: 0..<Self.absentContactShare, using: &random) == 0
     }
@@ -856,33 +856,33 @@ struct FailureDetector: Sendable {
     /// Has all suspect and down members contacted. A member has recovered, or peers had declared this node down, so this
     /// node may have been cut off. The member that is back tells it of many others, but not of all.
     private mutating func reprobeDownMembers(_ now: Instant) {
-        if contacts.doubt(now) { planReprobes(now) }
+        if reprobes.doubt(now) { planReprobes(now) }
     }
 
     private mutating func planReprobes(_ due: Instant) {
-        guard let series = contacts.takeSeries(mayHaveUnheard: isSynchronised && !down.isEmpty) else { return }
+        guard let series = reprobes.takeSeries(mayHaveUnheard: isSynchronised && !down.isEmpty) else { return }
         var subjects: [NodeID] =
             switch series {
             case .doubted: down + suspicions.keys.sorted()
             case .unheard: down.filter { members[$0]?.isAssumed == true }
             }
         subjects.shuffle(using: &random)
-        contacts.planSeries(subjects, at: due)
+        reprobes.planSeries(subjects, at: due)
     }
 
-    private mutating func contact(_ subject: NodeID, _ now: Instant) {
+    private mutating func reprobe(_ subject: NodeID, _ now: Instant) {
         guard pings.count < Self.maxPings, var member = members[subject] else { return }
-        if let last = member.lastContact, now - last < .milliseconds(200) { return }
-        member.lastContact = now
+        if let last = member.lastReprobe, now - last < .milliseconds(200) { return }
+        member.lastReprobe = now
         members[subject] = member
         // A metered member is pinged only after its contact has restarted, which it cannot know. Otherwise it calls.
         let isStoredClient = member.contact == nodeID && member.isAssumed
         if member.isWatched || isStoredClient {
-            ping(subject, newSequence(), .contact, deadline: now + wait(for: subject, atLeast: .seconds(1)), now)
+            ping(subject, newSequence(), .reprobe, deadline: now + wait(for: subject, atLeast: .seconds(1)), now)
         } else {
             inquire(about: subject, now)
         }
-        effects.append(.contacted(subject))
+        effects.append(.reprobed(subject))
     }
 
     // MARK: Metered members

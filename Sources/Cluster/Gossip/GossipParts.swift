@@ -402,8 +402,8 @@ struct GossipParts: ~Copyable, Sendable {
             send([.negativeAcknowledgement(sequence: sequence)], to: endpoint)
         case .inform(let rumour, let endpoint): send([.liveness(rumour)], to: endpoint)
         case .show(let entries, let endpoint): send([.view(entries)], to: endpoint, piggyback: false)
-        case .contacted(let node):
-            if node != contact { feedPaths(.contacted(node), now) }
+        case .reprobed(let node):
+            if node != contact { feedPaths(.reprobed(node), now) }
             guard !isSynchronised, isWatched(node), let destination = paths.destination(of: node) else { break }
             sendJoinRequest(to: destination)
         case .spread(let node):
@@ -550,7 +550,7 @@ struct GossipParts: ~Copyable, Sendable {
             case .roll(let states): feedDetector(.roll(states), now)
             case .cutOff:
                 feedDetector(.cutOff, now)
-                if let contact { feedPaths(.contacted(contact), now) }
+                if let contact { feedPaths(.reprobed(contact), now) }
             case .askSeeds: if configuration.hasSeeds { effects.append(.resolveSeeds) }
             }
         }

@@ -48,12 +48,12 @@ struct Twins: Sendable {
         -> [Effect]
     {
         var effects: [Effect] = []
-        var isFirstContact = false
+        var isFirstMessage = false
         for message in messages {
             switch message {
-            case .joinRequest, .announcement: isFirstContact = true
+            case .joinRequest, .announcement: isFirstMessage = true
             case .twinChallenge(let number) where lastProof.map({ now - $0 >= Self.pause }) ?? true:
-                (lastProof, isFirstContact) = (now, true)
+                (lastProof, isFirstMessage) = (now, true)
                 var proof = standing(number, isSeed: isSeed, now)
                 proof.signature = configuration.identity.sign(proof.signedBytes)
                 effects.append(.answer(.twinProof(proof)))
@@ -64,7 +64,7 @@ struct Twins: Sendable {
             }
         }
         // Longer than a round trip, so that two challenges do not keep causing each other.
-        guard isFirstContact, challenge.map({ now - $0.sent >= Self.pause * 4 }) ?? true else { return effects }
+        guard isFirstMessage, challenge.map({ now - $0.sent >= Self.pause * 4 }) ?? true else { return effects }
         let number = random.next()
         challenge = (number, now)
         return effects + [.answer(.twinChallenge(number: number))]

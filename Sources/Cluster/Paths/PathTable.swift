@@ -33,7 +33,7 @@ package struct PathTable: Sendable {
         /// The failure detector has sent a ping on the peer's path.
         case pinged(NodeID, sequence: UInt32)
         /// The failure detector tries to reach a member that is down.
-        case contacted(NodeID)
+        case reprobed(NodeID)
         /// A datagram of the peer has arrived.
         case heard(NodeID, from: Destination)
         case beacon(Beacon, from: Endpoint)
@@ -152,7 +152,7 @@ package struct PathTable: Sendable {
         case .seeds(let endpoints): surroundings.seeds = Set(endpoints)
         case .liveness(let node, let isLive): setLiveness(of: node, isLive: isLive, now)
         case .pinged(let node, let sequence): pinged(node, sequence, now)
-        case .contacted(let node): contact(node, now)
+        case .reprobed(let node): reprobe(node, now)
         case .heard(let node, let source): heard(node, from: source, now)
         case .beacon(let beacon, let source):
             if let node = keepalives.sender(of: beacon) { heardBeacon(of: node, at: source, now) }
@@ -1028,7 +1028,7 @@ package struct PathTable: Sendable {
     // MARK: Peers that are out of reach
 
     /// Probes the candidates of a member that is down, unless the failure detector's ping covers them.
-    private mutating func contact(_ node: NodeID, _ now: Instant) {
+    private mutating func reprobe(_ node: NodeID, _ now: Instant) {
         guard let peer = peers[node], !peer.works, !isPlain(peer) || peer.published.endpoints.count > 1 else { return }
         let staysOnLAN = hasMeteredEnd(peer) && node != surroundings.contact
         for path in peer.candidates(findings[node], in: surroundings).map(Path.direct)
@@ -1041,7 +1041,7 @@ package struct PathTable: Sendable {
     private mutating func reconnect(_ now: Instant) {
         let lost = lostPeers.shuffled(using: &random)
         let calls = reconnection.advance(among: lost, isMetered: surroundings.contact != nil, now, using: &random)
-        for node in calls.probes { contact(node, now) }
+        for node in calls.probes { reprobe(node, now) }
         for node in calls.sparePings {
             if let endpoint = endpointForSparePort(of: node) { effects += ports.tryOtherPorts(node, at: endpoint) }
         }

@@ -51,7 +51,7 @@ struct UnderlayTrial: Sendable {
     private var nextSurvey: Instant?
     private var restsUntil = Instant.zero
     /// A peer that has answered through the underlay. No trial is needed while its routes stay the same.
-    private var witness: Peer?
+    private var provenPeer: Peer?
     /// The address in the LAN that the machine has shared with its peers. It returns there after an outage.
     private var home: AnyIPAddress?
 
@@ -70,7 +70,7 @@ struct UnderlayTrial: Sendable {
         switch input {
         case .peersChanged: nextSurvey = nextSurvey ?? now + Self.interval
         case .surveyed(let peers, let current, let addresses):
-            if current != underlay { (underlay, trial, witness) = (current, nil, nil) }
+            if current != underlay { (underlay, trial, provenPeer) = (current, nil, nil) }
             consider(peers.filter { !$0.routes.isEmpty }, addresses: addresses, now)
         case .heard(let node, let source):
             let peer = trial?.peers.first { $0.nodeID == node }
@@ -89,7 +89,7 @@ struct UnderlayTrial: Sendable {
         let neighbours = served.filter { $0.routes[0].exit.isOnLink }
         if neighbours.contains(where: \.isReached), home.map(addresses.contains) != true { home = underlay }
         // A neighbour counts even while it is down: its containers run without its feltd.
-        guard neighbours.isEmpty, !served.contains(where: \.isReached), witness.map(peers.contains) != true else {
+        guard neighbours.isEmpty, !served.contains(where: \.isReached), provenPeer.map(peers.contains) != true else {
             return trial = nil
         }
         let candidates = peers.filter { $0.isReached && !$0.isTranslated }.sorted { order($0) < order($1) }
@@ -123,7 +123,7 @@ struct UnderlayTrial: Sendable {
             let homeward = answered.first { $0.exit.source == home && home != underlay && $0.exit.isOnLink }
             guard let route = homeward ?? answered.first else { continue }
             votes[route.exit.source, default: 0] += 1
-            if route.exit.source == underlay, route == peer.routes[0] { witness = peer }
+            if route.exit.source == underlay, route == peer.routes[0] { provenPeer = peer }
         }
         guard let best = votes.max(by: { ($0.value, $0.key) < ($1.value, $1.key) })?.key else {
             nextSurvey = nextSurvey ?? now + Self.interval

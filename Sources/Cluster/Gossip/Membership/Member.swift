@@ -36,7 +36,7 @@ package struct Member: Sendable {
     var window: ReplayWindow?
     /// The instance of the member that has answered one of our pings.
     var answeredInstance: UInt32?
-    var lastContact: Instant?
+    var lastReprobe: Instant?
     var lastView: Instant?
     /// When the member was last told that its incarnation is outdated. A node that lost its state answers this node's
     /// contacts, so these must not delay it.

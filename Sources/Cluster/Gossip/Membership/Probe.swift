@@ -11,7 +11,7 @@ struct OutstandingPing: Sendable, Expiring {
         /// To check a rumour.
         case check
         /// To a member that does not answer.
-        case contact
+        case reprobe
         /// No ping, but a question to the contact of a metered member.
         case inquiry
 

@@ -20,7 +20,7 @@ package struct NetworkPlan: Hashable, Sendable {
         package var standby: [Path] = []
 
         /// The tunnel for IPv6 beside a plain route whose link carries only IPv4.
-        var detour: Path?
+        var ipv6Tunnel: Path?
         /// See `PeerEvidence`.
         var keepalive: UInt16?
 
@@ -35,7 +35,7 @@ package struct NetworkPlan: Hashable, Sendable {
 
         /// The path of one family's packets. Nil if there is none.
         package func path(for family: IPFamily) -> Path? {
-            (try? path.get()).flatMap { family == .v6 && $0.lane == .plain && $0.ipv6Gateway == nil ? detour : $0 }
+            (try? path.get()).flatMap { family == .v6 && $0.lane == .plain && $0.ipv6Gateway == nil ? ipv6Tunnel : $0 }
         }
 
         /// The path that a lane's probes take. Nil if there is none.
@@ -165,8 +165,8 @@ package struct NetworkPlan: Hashable, Sendable {
                 path.narrow(toLink: lease.linkMTU, measured: measured)
                 peer.path = .success(path)
                 if lease.ipv6 != nil, peer.path(for: .v6) == nil {
-                    peer.detour = detour(to: lease, among: &usable, evidence)
-                    peer.detour?.narrow(toLink: lease.linkMTU, measured: measured)
+                    peer.ipv6Tunnel = ipv6Tunnel(to: lease, among: &usable, evidence)
+                    peer.ipv6Tunnel?.narrow(toLink: lease.linkMTU, measured: measured)
                 }
             } else {
                 peer.standby = []
@@ -255,7 +255,7 @@ package struct NetworkPlan: Hashable, Sendable {
         }
     }
 
-    private func detour(to lease: PeerLease, among tunnels: inout [any Tunnel], _ evidence: KernelEvidence) -> Path? {
+    private func ipv6Tunnel(to lease: PeerLease, among tunnels: inout [any Tunnel], _ evidence: KernelEvidence) -> Path? {
         for index in tunnels.indices where tunnels[index].traits.lane == .tunnel {
             if case .usable(let end) = tunnels[index].reach(lease, from: underlay, evidence) {
                 return path(to: end, tunnels[index].traits)

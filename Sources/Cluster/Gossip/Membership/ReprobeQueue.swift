@@ -1,7 +1,7 @@
 internal import LeaseLedger
 
 /// Paces the pings of members that may be back: single ones at once, and whole lists in repeated *series*.
-struct ContactQueue: Sendable {
+struct ReprobeQueue: Sendable {
     enum Series {
         /// All suspect and down members. This node may have been cut off from them.
         case doubted

@@ -148,7 +148,8 @@ import Testing
 
     @Test func `a container that was started with its network's ID has to be made again`() throws {
         try docker(
-            Self.previous + "'network connect') echo 'could not find a network matching network mode 12ab' >&2; exit 1;;")
+            Self.previous
+                + "'network connect') echo 'could not find a network matching network mode 12ab' >&2; exit 1;;")
         let moved = try run([])
         #expect(moved.status == 5 && moved.errors.contains("recreate web"), "\(moved)")
         try docker("\(Self.network(7))\ninfo*) echo '{}';;")

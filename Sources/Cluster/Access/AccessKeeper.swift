@@ -393,7 +393,9 @@ package struct AccessKeeper: Sendable {
         knocker.forgetRefusal()
         refusedVersion = nil
         unlistedRecords = situation?.table.all.filter { new.roster.machines[$0.nodeID] == nil }.map(\.record) ?? []
-        restored = restored.union(previous.map(new.roster.undoneRemovals) ?? []).filter { new.roster.machines[$0] != nil }
+        restored = restored.union(previous.map(new.roster.undoneRemovals) ?? []).filter {
+            new.roster.machines[$0] != nil
+        }
         fetcher.cancel(upTo: new.stamp)
         for machine in door.follow(new.roster, situation?.table ?? RecordTable(), now) { room.add(machine, at: now) }
         // Gossip knows no path to these.

@@ -72,7 +72,8 @@ struct Door: Sendable {
         } else if knock.voucher != nil, invitation == nil {
             machine.reason = .unknownInvitation
         }
-        if let previous = knock.previous, !crypto.verify(previous.signature, knock.claim(of: previous.nodeID), knock.publicKey)
+        if let previous = knock.previous,
+            !crypto.verify(previous.signature, knock.claim(of: previous.nodeID), knock.publicKey)
         {
             machine.knock?.previous = nil
         }

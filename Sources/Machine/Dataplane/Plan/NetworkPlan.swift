@@ -255,7 +255,8 @@ package struct NetworkPlan: Hashable, Sendable {
         }
     }
 
-    private func ipv6Tunnel(to lease: PeerLease, among tunnels: inout [any Tunnel], _ evidence: KernelEvidence) -> Path? {
+    private func ipv6Tunnel(to lease: PeerLease, among tunnels: inout [any Tunnel], _ evidence: KernelEvidence) -> Path?
+    {
         for index in tunnels.indices where tunnels[index].traits.lane == .tunnel {
             if case .usable(let end) = tunnels[index].reach(lease, from: underlay, evidence) {
                 return path(to: end, tunnels[index].traits)

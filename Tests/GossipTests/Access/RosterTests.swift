@@ -41,6 +41,14 @@ import Testing
         for prefix in prefixes { #expect(prefixes.count { $0.starts(with: prefix) } == 1) }
     }
 
+    @Test func `a signature's purpose keeps the name that earlier releases sign`() {
+        let released = """
+            appointment roster voucher knock refusal command newKey keyDigest ticket recovery formerSelf rescue cookie \
+            laterCode firstCode edit
+            """
+        #expect(AccessPurpose.allCases.map(\.rawValue).joined(separator: " ").hasPrefix(released))
+    }
+
     @Test mutating func `a change that the disk refuses is not published`() throws {
         let before = (keeper.signed, keeper.keys)
         try change(.remove(NodeID(bits: 2)), isSaved: false)

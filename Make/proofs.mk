@@ -85,7 +85,7 @@ busy-machine: busy-machine-deps build
 # Seed 12 has nftables policies, 24 an internal network with IPv6 and a reload like Shorewall's, 6075609 an owner's `-g`
 # above Docker's rules with `ufw route` below them, 118588 a rule against only the containers' own calls, 118728 one
 # against new UDP flows to them, and 3590477 and 3590574 an owner's ACCEPT above Docker's isolation. 10 and 21 have a
-# list of ports. Those that wait for `status` come first.
+# list of ports, and 7 has peers on both ways. Those that wait for `status` come first.
 busy-machine-quick: busy-machine-deps build
 	$(BUSY_MACHINE) --seed 3 4 6 7 8 10 12 21 118588 118728 1 2 5 24 6075609 3590477 3590574 --jobs 8
 

@@ -1,16 +1,17 @@
 """What `leasectl status --all` must say about the packets that pass and those that do not.
 
-It must fail if all TCP or all UDP from other members to the machine's containers is dropped. It must not fail if calls
-pass in both directions, or if other members reach one port on which a container listens. The reference promises neither
-result for a firewall in between. feltd counts only IPv4.
+It must fail if all TCP or all UDP from other members to the machine's containers is dropped, in the tunnel or on plain
+routes. It must not fail if calls pass in both directions, or if other members reach one port on which a container
+listens. The reference promises neither result for a firewall in between. feltd counts only IPv4.
 """
 
+import itertools
 from dataclasses import dataclass, field, replace
 
 import addresses as a
 from calls import STOPPED
 from differences import Case, drops_queries, expect
-from flows import Flow, Kind
+from flows import PEERS, Flow, Kind
 
 DROPS, NO_NAMES, SKIPS_RULE = "forward-drop", "names-not-diverted", "rule-skipped"
 REFUSES = "connections-refused"
@@ -43,7 +44,12 @@ def is_watched(flow: Flow) -> bool:
 
 
 def is_incoming(flow: Flow) -> bool:
-    return flow.client.space in ("peer", "remote")
+    return flow.client.space in PEERS
+
+
+def way_of(flow: Flow) -> str:
+    """The machine's interface towards the other member."""
+    return (flow.client if is_incoming(flow) else flow.server).interface
 
 
 def is_closed(calls: list[Case]) -> bool:
@@ -70,10 +76,11 @@ def expect_alarms(cases: list[Case], results: dict[Flow, str]) -> Alarms:
     """The results are those with feltd."""
     alarms = Alarms()
     ipv4 = [case for case in cases if case.flow.family == 4]
-    for protocol in ("tcp", "udp"):
-        calls = [case for case in ipv4 if case.flow.kind is Kind.BETWEEN_MEMBERS and case.flow.protocol == protocol]
+    between = [case for case in ipv4 if case.flow.kind is Kind.BETWEEN_MEMBERS]
+    for protocol, way in itertools.product(("tcp", "udp"), {way_of(case.flow) for case in between}):
+        calls = [case for case in between if case.flow.protocol == protocol and way_of(case.flow) == way]
         passed = [case.flow for case in calls if results[case.flow] not in STOPPED]
-        directions = {is_incoming(flow) for flow in passed if is_watched(flow) and flow.client.space != "peer"}
+        directions = {is_incoming(flow) for flow in passed if is_watched(flow) and not flow.client.space.endswith("peer")}
         if len(directions) == 2 and not ipv4[0].setup.lists_ports:
             continue
         alarms.are_in_doubt = True

@@ -135,6 +135,10 @@ class Cluster:
             flags += ["--allow-from", a.spell(a.VPN, family)]
         self.peer = Member(shell, setup, programs, "peer", founder)
         self.machine = Member(shell, setup, programs, "machine", flags)
+        self.peers = [self.peer]
+        if setup.has_both_ways:
+            far = ["--subnet", a.FAR_SUBNET, "--join", a.PEER, "--forward-containers", "--no-plain-routes"]
+            self.peers.append(Member(shell, setup, programs, "far-peer", far))
 
     def has_path(self) -> bool:
         for family in self.setup.container_families:
@@ -145,7 +149,7 @@ class Cluster:
             elsewhere = [a.spell(address, family) for address in (a.ROUTER, a.VPN_CLIENT)]
             if family == 4 and (there.get("gateway") in elsewhere or back.get("gateway") in elsewhere):
                 return False
-        return True
+        return all(far.route(a.WEB).get("dev") == self.setup.tunnel for far in self.peers[1:])
 
     def wait_until_connected(self) -> None:
         wait_for("feltd is ready on the machine", self.machine.is_ready)

@@ -9,6 +9,7 @@ import addresses as a
 from netfilter import Packet
 from setups import Setup
 
+PEERS = frozenset({"peer", "remote", "far-peer", "far"})
 # A new guest takes the first address of the subnet's last eighth.
 DEVICE_ADDRESS = "10.244.1.224"
 
@@ -69,7 +70,7 @@ class Flow:
 
     @property
     def needs_felt(self) -> bool:
-        return self.kind is Kind.DEVICE or not {"peer", "remote"}.isdisjoint({self.client.space, self.server.space})
+        return self.kind is Kind.DEVICE or not PEERS.isdisjoint({self.client.space, self.server.space})
 
     def spell(self, address: str) -> str:
         return str(ipaddress.ip_address(a.spell(address, self.family)))
@@ -119,6 +120,12 @@ def list_flows(setup: Setup) -> list[Flow]:
         flows.append(Flow(Kind.BETWEEN_MEMBERS, member, container, 4, protocol, a.ARBITRARY_PORT))
     for container, member in itertools.product((web, db), (replace(peer, address=a.PEER_GATEWAY), remote)):
         flows.append(Flow(Kind.BETWEEN_MEMBERS, container, member, 4, "tcp", a.ARBITRARY_PORT))
+    if setup.has_both_ways:
+        far = Host("the far container", "far", a.FAR_CONTAINER, setup.tunnel)
+        far_peer = Host("the far peer", "far-peer", a.FAR_GATEWAY, setup.tunnel)
+        add(Kind.BETWEEN_MEMBERS, [(web, far), (far, web), (far, db), (far_peer, web)], (4,))
+        for member, container, protocol in itertools.product((far_peer, far), (web, db), ("tcp", "udp")):
+            flows.append(Flow(Kind.BETWEEN_MEMBERS, member, container, 4, protocol, a.ARBITRARY_PORT))
     add(Kind.BETWEEN_LOCAL_CONTAINERS, [(web, db), (db, web)], containers)
     add(Kind.PUBLISHED_PORT, [(visitor, web), (stranger, web), (office, web), (laptop, web)], containers, a.MACHINE)
     add(Kind.WAY_OUT, [(web, internet), (db, internet), (web, printer), (db, visitor), (web, branch)], containers)

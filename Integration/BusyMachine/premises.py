@@ -3,6 +3,7 @@
 router (the LAN's switch, DNS, the Internet)
   ├─ lan (a visitor and a stranger)
   ├─ peer ── remote (its container)
+  ├─ far-peer ── far (in some seeds)
   └─ machine ─┬─ eth1 ── second-lan (a printer and an office)
               ├─ vpn0 ── vpn (a client, a branch, the Internet)
               ├─ vm1, vm2
@@ -68,6 +69,8 @@ def build(shell: Shell, setup: Setup) -> None:
     if setup.br_netfilter:
         shell.set("machine", {"bridge.bridge-nf-call-iptables": 1, "bridge.bridge-nf-call-ip6tables": 1})
     build_lan(shell, setup)
+    if setup.has_both_ways:
+        build_far_peer(shell)
     build_machine(shell, setup)
     build_vms(shell, setup)
     configure(shell, "second-lan", host([a.PRINTER, a.OFFICE], a.MACHINE_IN_SECOND_LAN))
@@ -94,6 +97,14 @@ def build_lan(shell: Shell, setup: Setup) -> None:
     shell.ip("peer", [bridge("felt0"), cable("to-remote", "remote", a.PEER_CONTAINER, "felt0", mtu=1400)])
     configure(shell, "peer", [f"addr add {a.PEER_GATEWAY}/24 dev felt0"], setup.container_families)
     configure(shell, "remote", host([a.PEER_CONTAINER], a.PEER_GATEWAY), setup.container_families)
+
+
+def build_far_peer(shell: Shell) -> None:
+    shell.add_spaces(["far-peer", "far"], SETTINGS)
+    shell.ip("router", [cable("to-far-peer", "far-peer", a.FAR_PEER, "lan")])
+    links = [bridge("felt0"), cable("to-far", "far", a.FAR_CONTAINER, "felt0", mtu=1400)]
+    shell.ip("far-peer", [*host([a.FAR_PEER], a.ROUTER), *links, f"addr add {a.FAR_GATEWAY}/24 dev felt0"])
+    shell.ip("far", host([a.FAR_CONTAINER], a.FAR_GATEWAY))
 
 
 def build_machine(shell: Shell, setup: Setup) -> None:

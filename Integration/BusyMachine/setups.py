@@ -72,6 +72,11 @@ class Setup:
         return self.seed % 11 == 10
 
     @property
+    def has_both_ways(self) -> bool:
+        """Whether a second peer comes through the tunnel."""
+        return self.backend == "auto" and self.seed % 8 == 7
+
+    @property
     def bridge(self) -> str:
         return BRIDGES[self.attachment]
 

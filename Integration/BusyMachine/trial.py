@@ -72,7 +72,8 @@ class Trial:
 
     def run(self) -> list[Failure]:
         shell, cluster = self.shell, self.cluster
-        cluster.peer.start()
+        for peer in cluster.peers:
+            peer.start()
         runtimes.start(shell, self.setup)
         self.owners = {family: Owner(shell, self.setup, family) for family in (4, 6)}
         with serve_site(shell, self.setup), keep_listening(shell, self.flows):
@@ -95,7 +96,7 @@ class Trial:
             self.rules_with_felt = "".join(owner.saved() for owner in self.owners.values())
             failures += self.watch_status(cases, latest)
 
-            for member in (cluster.machine, cluster.peer):
+            for member in (cluster.machine, *cluster.peers):
                 member.stop()
                 member.command("cleanup")
             for owner in self.owners.values():
@@ -192,7 +193,7 @@ class Trial:
         if not alarms.are_in_doubt:
             return []
         self.shell.note("Start feltd again, and follow doctor's commands.")
-        for member in (self.cluster.peer, machine):
+        for member in (*self.cluster.peers, machine):
             member.start()
         self.cluster.wait_until_connected()
         machine.wait_until_idle()

@@ -17,7 +17,11 @@ struct PortList {
     ///   - trace: of calls to the listeners, to the port of the test packets, and to the same ports of a peer.
     ///   - drops: all rules that drop the test packets.
     init?(_ listeners: [Listener], trace: [TracedPacket], in subnet: IPv4Block, drops: [FirewallDrop]) {
-        let ended = trace.filter { $0.droppingChain?.hasPrefix(FirewallTrace.tableName) == true }
+        // doctor's table drops what has passed all other chains. For test datagrams, feltd's counters do that first.
+        let ended = trace.filter { packet in
+            guard let chain = packet.droppingChain else { return false }
+            return chain.hasPrefix(FirewallTrace.tableName) || chain.contains(" passed_new")
+        }
         func passing(isIncoming: Bool) -> Set<String> {
             let packets = ended.filter { subnet.contains($0.destination) == isIncoming }
             return Set(packets.map { "\($0.transport.rawValue)/\($0.destinationPort)" })

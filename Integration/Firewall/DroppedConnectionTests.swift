@@ -69,6 +69,11 @@ extension Integration {
             #expect(try pods[0].call(listed.pods[0]).lines.isEmpty)
             try hq.namespace.shell("test ! -e \(accepted) && ! grep -q felt \(received)")
 
+            // A list that drops the answers too lets nothing through.
+            try hq.namespace.shell("iptables -t mangle -A FORWARD -p tcp -m multiport ! --dports 7000,7002 -j DROP")
+            #expect(try hq.doctor().ids == ["forward-drop"])
+            try hq.namespace.shell("iptables -t mangle -F")
+
             // doctor names a rule for TCP alone. Its own test then ends the problem.
             let finding = try lab.administrator.find("forward-drop", of: "ip mangle PREROUTING", on: shops[1])
             #expect(finding.fix.contains("opens every TCP port"))

@@ -605,15 +605,15 @@ package struct Collector {
 
     /// Every list of ports drops the test packets. Only the ports that are in use tell it from a wall.
     private func traceListeners(_ facts: inout Facts, _ probe: ContainerProbe) {
-        guard let own = facts.ownSubnet, facts.drops.contains(where: \.traffic.isForwarded) else { return }
+        guard facts.drops.contains(where: \.traffic.isForwarded) else { return }
         var listeners = Listener.all(of: facts.containers.map(\.address))
         // A published port passes by Docker's rule before it meets the chain's policy.
         if facts.drops.allSatisfy({ $0.rule == nil }) { listeners = RuntimeChains.unpublished(listeners) }
         guard let first = listeners.first else { return }
         let arbitrary = [true, false].map { Listener(address: first.address, port: TestPacket.port, isTCP: $0) }
         let targets = Array((arbitrary + listeners).prefix(64))
-        guard let trace = try? probe.trace(calling: targets, delay: facts.members.answerDelay),
-            let list = PortList(listeners, trace: trace, in: own, drops: facts.drops)
+        guard let calls = try? probe.passingCalls(to: targets, delay: facts.members.answerDelay),
+            let list = PortList(listeners, calls: calls, drops: facts.drops)
         else { return }
         facts.portList = list
         facts.drops = list.faults(among: facts.drops)

@@ -148,19 +148,18 @@ final class ContainerProbe {
         _ = request(peer, targets.map { Listener(address: $0, port: TestPacket.port, isTCP: isTCP) })
     }
 
-    /// Has the peer call these ports, and one container call the same ports of the peer. No packet gets further than to
-    /// this machine's last chain.
-    /// - Returns: the packets as each chain has seen them.
-    func trace(calling listeners: [Listener], delay: Duration) throws -> [TracedPacket] {
-        let text = TestPacket.text.prefix(8).map(\.hexadecimal).joined()
-        let far = peerSubnet.last.advanced(by: .max)
-        let ends = [
-            "ip saddr \(peerSubnet.base.advanced(by: 1)) ip daddr \(subnet)", "ip saddr \(subnet) ip daddr \(far)",
+    /// Has the peer call these ports, and one container call the same ports of the peer. A TCP call to a container has
+    /// passed only if its answer has. That answer, and all other packets, get no further than this machine's last chain.
+    /// - Returns: the calls that have passed.
+    func passingCalls(to listeners: [Listener], delay: Duration) throws -> [(service: String, isIncoming: Bool)] {
+        let isTest = "meta l4proto 17 @th,64,64 0x\(TestPacket.text.prefix(8).map(\.hexadecimal).joined())"
+        let (caller, far) = (peerSubnet.base.advanced(by: 1), peerSubnet.last.advanced(by: .max))
+        let (back, out) = ("ip saddr \(subnet) ip daddr \(caller)", "ip saddr \(subnet) ip daddr \(far)")
+        let conditions = [
+            "ip saddr \(caller) ip daddr \(subnet) \(isTest)", "\(back) tcp flags & (syn | ack) == syn | ack",
+            "\(back) tcp sport \(TestPacket.port)", "\(out) \(isTest)", "\(out) tcp flags & (syn | ack) == syn",
         ]
-        let conditions = ends.flatMap {
-            ["\($0) tcp flags & (syn | ack) == syn", "\($0) meta l4proto 17 @th,64,64 0x\(text)"]
-        }
-        return try FirewallTrace.tracing(conditions, holdsBack: true) { _, monitor in
+        let trace = try FirewallTrace.tracing(conditions, holdsBack: true) { _, monitor in
             for _ in 0..<2 {
                 _ = senders.first?.container.enter { _ in
                     listeners.map { TestPacket.call($0.port, isTCP: $0.isTCP, of: far) }
@@ -169,6 +168,12 @@ final class ContainerProbe {
                 _ = monitor.wait(until: .now + .milliseconds(400) + delay / 2)
             }
             return TracedPacket.all(in: monitor.text)
+        }
+        // feltd's own chains hold a test datagram and a refusal back first, also behind all other firewalls.
+        let ends = [FirewallTrace.tableName, " passed_new", " to_denied"]
+        return trace.filter { packet in ends.contains { packet.droppingChain?.contains($0) == true } }.map { packet in
+            let port = packet.destination == .v4(caller) ? packet.sourcePort : packet.destinationPort
+            return ("\(packet.transport.rawValue)/\(port)", packet.destination != .v4(far))
         }
     }
 

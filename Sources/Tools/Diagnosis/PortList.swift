@@ -14,22 +14,17 @@ struct PortList {
 
     /// Nil unless a port passes in a direction in which the port of the test packets does not.
     /// - Parameters:
-    ///   - trace: of calls to the listeners, to the port of the test packets, and to the same ports of a peer.
+    ///   - calls: those that have passed: to the listeners, to the port of the test packets, and to the same ports of
+    ///     a peer.
     ///   - drops: all rules that drop the test packets.
-    init?(_ listeners: [Listener], trace: [TracedPacket], in subnet: IPv4Block, drops: [FirewallDrop]) {
-        // doctor's table drops what has passed all other chains. For test datagrams, feltd's counters do that first.
-        let ended = trace.filter { packet in
-            guard let chain = packet.droppingChain else { return false }
-            return chain.hasPrefix(FirewallTrace.tableName) || chain.contains(" passed_new")
-        }
+    init?(_ listeners: [Listener], calls: [(service: String, isIncoming: Bool)], drops: [FirewallDrop]) {
         func passing(isIncoming: Bool) -> Set<String> {
-            let packets = ended.filter { subnet.contains($0.destination) == isIncoming }
-            return Set(packets.map { "\($0.transport.rawValue)/\($0.destinationPort)" })
+            Set(calls.filter { $0.isIncoming == isIncoming }.map(\.service))
         }
         func listed(among services: Set<String>) -> Set<String> {
             services.filter { !services.contains("\($0.prefix(3))/\(TestPacket.port)") }
         }
-        let isIncoming = !listed(among: passing(isIncoming: true)).isEmpty
+        let isIncoming = drops.contains { $0.traffic == .toContainers }
         let passed = passing(isIncoming: isIncoming)
         open = listed(among: passed)
         self.drops = drops.filter { drop in

@@ -171,7 +171,9 @@ final class ContainerProbe {
         }
         // feltd's own chains hold a test datagram and a refusal back first, also behind all other firewalls.
         let ends = [FirewallTrace.tableName, " passed_new", " to_denied"]
-        return trace.filter { packet in ends.contains { packet.droppingChain?.contains($0) == true } }.map { packet in
+        let ofContainers = trace.filter { subnet.contains($0.source) || subnet.contains($0.destination) }
+        return ofContainers.filter { packet in ends.contains { packet.droppingChain?.contains($0) == true } }.map {
+            packet in
             let port = packet.destination == .v4(caller) ? packet.sourcePort : packet.destinationPort
             return ("\(packet.transport.rawValue)/\(port)", packet.destination != .v4(far))
         }

@@ -418,11 +418,12 @@ enum FirewallChecks {
         let places = drops.filter { seen.insert("\($0.chain) \($0.rule ?? "")").inserted }
         return places.map { place in
             let drops = drops.filter { $0.chain == place.chain && $0.rule == place.rule }
+            let packets = place.onlyTransport.map { "\($0.uppercased()) packets" } ?? "packets"
             let ways = [(Traffic.toContainers, "from other machines"), (.fromContainers, "to other machines")]
                 .filter { traffic, _ in drops.contains { $0.traffic == traffic } }.map(\.1)
             return Finding(
                 .forwardDrop, subject: place.chain,
-                what: "\(place.chain) drops containers' packets \(ways.joined(separator: " and ")): \(place.words)",
+                what: "\(place.chain) drops containers' \(packets) \(ways.joined(separator: " and ")): \(place.words)",
                 why: why, fix: FirewallDrop.remedy(for: drops, facts))
         }
     }

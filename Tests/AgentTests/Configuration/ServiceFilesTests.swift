@@ -97,7 +97,7 @@ extension ServiceFiles {
     @Test(arguments: [#"{"join": ""}"#, #"{"join": []}"#, #"{"join": null}"#, #"{"key-file": ""}"#])
     func `a new machine refuses an empty value with which it would found a cluster`(text: String) throws {
         try write(text)
-        #expect(try #require(throws: ConfigurationError.self) { try self.newMachine() }.problem.contains("found"))
+        #expect(try #require(throws: ConfigurationError.self) { try self.newMachine() }.problem.contains("new cluster"))
         #expect(try newMachine(environment: ["FELTD_JOIN": invitation(seed: 1).text]).token != nil)
         try write("{}")
         #expect(throws: ConfigurationError.self) { try self.newMachine(environment: ["FELTD_JOIN": ""]) }

@@ -457,7 +457,8 @@ extension ClusterView {
     }
 
     /// What the operator has to do after a change of subnet.
-    private static let advice = ". Running containers keep their old addresses and are cut off: restart them"
+    private static let advice =
+        ". Running containers keep their old addresses and are cut off until `leasectl network RUNTIME`"
 
     /// The node that signed the latest such revocation.
     private func issuer(against nodeID: NodeID, _ reason: SignedRevocation.Reason) -> NodeID? {

@@ -14,7 +14,8 @@ extension Problem {
     package static let departed = Problem(
         "departed", .report(8, .failure), "has left the cluster",
         fix: .run(
-            "\(.leasectl) reserve self any --wait", note: "to return; restart its containers if it gets another subnet"),
+            "\(.leasectl) reserve self any --wait",
+            note: "to return; if it gets another subnet, run `leasectl network RUNTIME`"),
         findingID: "node-left")
     package static let refused = Problem(
         "refused", .report(9, .failure), "is refused by the members",

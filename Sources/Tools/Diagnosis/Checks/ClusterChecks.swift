@@ -133,7 +133,7 @@ enum ClusterChecks {
             let renew = Fix.run(
                 "tr -d - </proc/sys/kernel/random/uuid >/etc/machine-id && rm -f /var/lib/dbus/machine-id && \(.restart)",
                 note: facts.status?.access == nil
-                    ? "gives it a new subnet: restart its containers then"
+                    ? "gives it a new subnet: then run `leasectl network RUNTIME` there"
                     : "cuts it off until the admin runs the approval that `leasectl status` then prints there")
             return Finding(
                 .cloneFingerprint, subject: nodes[0],

@@ -157,7 +157,7 @@ extension Integration {
             func input() throws -> [String] { try node.namespace.run("iptables", "-S", "INPUT").lines.map { "\($0)" } }
             try node.namespace.shell(
                 "ip route replace 100.100.100.100 dev eth0 && iptables -A INPUT -p tcp --dport 23 -j DROP")
-            try await waitUntil("Felt has its rules", input()) { $0.count > 2 }
+            try await waitUntil("Felt has its rules", input()) { $0.joined().contains("--ctreplsrcport") }
             try node.namespace.shell(
                 "iptables -N vpn && iptables -A vpn -s 100.64.0.0/10 ! -i vpn0 -j DROP && iptables -I INPUT -j vpn")
             let query =

@@ -91,7 +91,7 @@ extension Integration {
         }
 
         @Test func `doctor explains whatever fails the strict status, and its own exit code stays`() async throws {
-            let lab = try await Lab.cluster(nodes: 2)
+            let lab = try await Lab.cluster(nodes: 3)
             let (first, other) = (lab.nodes[0], lab.nodes[1])
             try await lab.enableRoster()
             for node in lab.nodes { try node.addPod() }

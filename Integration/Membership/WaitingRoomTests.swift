@@ -90,9 +90,12 @@ extension Integration {
                 #expect(fix.hasPrefix("leasectl node remove \(old)"))
             }
             try await waitUntil("all is well", admin.leasectl.run("status", "--all", "--strict")) { $0.succeeded }
-            try writeText("allow n2 n1\n", to: "\(lab.folder)/rules")
-            try admin.leasectl.must("access", "apply", "\(lab.folder)/rules", "--dry-run")
+            try writeText("allow all all any\nallow n2 n1 tcp/80\n", to: "\(lab.folder)/rules")
+            // Any machine can claim a name, so the old one's rules pass on only with --replace.
+            let refusal = try admin.leasectl.run("access", "apply", "\(lab.folder)/rules", "--dry-run")
+            #expect(refusal.report.contains("a removed machine was called"))
             try admin.leasectl.must("node", "approve", new.rawValue, "--replace", String(old.prefix(8)))
+            try admin.leasectl.must("access", "apply", "\(lab.folder)/rules", "--dry-run")
             #expect(try admin.leasectl.roster().machines.first { $0.nodeID == new }?.groups == ["shops"])
 
             try shop.stop()

@@ -37,7 +37,8 @@ extension Integration {
             }
         }
 
-        @Test func `the guide's project works under any name, and doctor fixes one that leaves by its own network`()
+        @Test
+        func `the guide's project works under any name, and doctor fixes a project that leaves by its own network`()
             async throws
         {
             let site = try await Site()

@@ -3,7 +3,7 @@ internal import Glibc
 internal import POSIX
 
 /// The packets that the machines drop and that Felt does not need, so no fix may let them pass: those to a machine's
-/// own service, from a stranger or from a member's address, and those that a stranger routes through a machine.
+/// own service, from a stranger or from a member's address, and packets that a stranger routes through a machine.
 ///
 /// Create it before a fix runs, and call `checkStillClosed` afterwards.
 struct ClosedPaths {

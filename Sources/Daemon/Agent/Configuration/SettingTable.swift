@@ -39,7 +39,7 @@ extension Setting {
         },
         Row(
             "reclaim-after", .duration,
-            "How long a machine must be down before one that has no subnet may take its subnet (default: 60s)."
+            "How long a machine must be down before a machine without a subnet may take over its subnet (default: 60s)."
         ) { $0.reclaimAfter = try $1.duration(seconds: 1...31_536_000) },
         Row(.netConf, .path("file"), "Read flannel's net-conf.json."),
         Row(

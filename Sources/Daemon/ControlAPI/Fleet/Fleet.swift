@@ -52,7 +52,7 @@ package struct Fleet: Sendable {
         }
     }
 
-    /// The machines that are expected to work: all but those that have left or are banned.
+    /// The machines that are expected to work. Departed and banned machines are not.
     package var members: [MachineRow] { rows.filter { $0.liveness != .banned && !$0.has(.departed) } }
 
     /// A phrase for each machine that is down or stopped, or has any problem. A machine that has left for good has none.

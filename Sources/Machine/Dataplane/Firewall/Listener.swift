@@ -38,7 +38,7 @@ package struct Listener: Hashable, Sendable {
         return found.sorted { ($0.port, $0.address) < ($1.port, $1.address) }
     }
 
-    /// Parses lines such as `0: 00000000:0050 00000000:0000 0A`. An IPv6 address ends with the IPv4 one that it maps.
+    /// Parses lines such as `0: 00000000:0050 00000000:0000 0A`. A mapped IPv4 address ends its IPv6 form.
     static func all(in sockets: String, at address: IPv4Address, isTCP: Bool) -> [Listener] {
         sockets.split(separator: "\n").compactMap { line in
             let words = line.split { $0 == " " || $0 == ":" }

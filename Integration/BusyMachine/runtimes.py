@@ -15,6 +15,17 @@ from shell import Shell
 CONTAINERS = {"web": a.WEB, "db": a.DB}
 CNI_PLUGINS = "/usr/lib/cni"
 NETAVARK = "/usr/lib/podman/netavark"
+# For doctor's fixes. ufw saves each rule in /etc/ufw, even while it is off, so it gets an empty copy of that folder.
+# The rules that it has saved there are then put before the others.
+UFW = """#!/bin/sh
+exec unshare --mount sh -euc '
+    mount -t tmpfs -o mode=755 ufw /etc/ufw
+    mkdir /etc/ufw/applications.d
+    cp /usr/share/ufw/ufw.conf /usr/share/ufw/iptables/*.rules /etc/ufw
+    /usr/sbin/ufw "$@"
+    sed -n "s/^-A ufw-user-forward/iptables -w -I ufw-user-forward/p" /etc/ufw/user.rules | sh -e
+    sed -n "s/^-A ufw6-user-forward/ip6tables -w -I ufw6-user-forward/p" /etc/ufw/user6.rules | sh -e' ufw "$@"
+"""
 
 
 def start(shell: Shell, setup: Setup) -> None:
@@ -62,6 +73,7 @@ def attach_by_hand(shell: Shell, setup: Setup) -> None:
 
 
 def start_ufw(shell: Shell) -> None:
+    shell.add_program("ufw", UFW)
     stages = ["before-logging", "before", "after", "after-logging", "reject", "track"]
     for family, ufw in ((4, "ufw"), (6, "ufw6")):
         rules = [f"-N {ufw}-{stage}-forward" for stage in [*stages, "user"]]

@@ -64,6 +64,13 @@ class Shell(Namespaces):
         path.write_text(text)
         self.lines.append(f"mkdir -p {path.parent} && printf %s {shlex.quote(text)} >{path}")
 
+    def add_program(self, name: str, script: str) -> None:
+        """Puts a script before the machine's own program of that name."""
+        path = self.folder / "bin" / name
+        self.write(path, script)
+        path.chmod(0o755)
+        self.lines.append(f"chmod +x {path}")
+
     def ip(self, space: str, commands: list[str], family: int = 4) -> None:
         """Runs commands of ip(8). `netns NAME` in them means one of these namespaces."""
         batch = "\n".join(commands).replace("netns ", f"netns {self.prefix}")

@@ -24,6 +24,8 @@ enum Firewall: CaseIterable {
                     try machine.mustRun(["ln", "-sf", other, "/etc/alternatives/\(name)"])
                 }
             }
+            // The copy of /etc holds whatever rules the host's owner has given ufw.
+            try machine.mustRun(["sh", "-c", "cp /usr/share/ufw/iptables/user*.rules /etc/ufw"])
             try machine.mustRun(["ufw", "--force", "enable"])
             return []
         }

@@ -80,6 +80,32 @@ import Testing
         #expect(movedPorts(cluster).count == 1)
     }
 
+    /// The shop reaches node 3 throughout, on a flow that began after its router had booted.
+    @Test func `a site that reaches one public peer moves its flow to another`() throws {
+        var cluster = try sites { $0.addNode() }
+        cluster.routers[0].lifetime = .seconds(120)
+        cluster.restartRouter(0)
+        cluster.routers[0].addStaleFlow(
+            from: cluster.nodes[shop].endpoint, to: cluster.nodes[0].endpoint, at: cluster.now)
+        let hasMoved = cluster.run(for: .seconds(60), grain: .seconds(1)) { !movedPorts($0).isEmpty }
+        #expect(hasMoved)
+        cluster.run(for: .seconds(400))
+        #expect(movedPorts(cluster) == [])
+        #expect(cluster.pathFaults == [])
+    }
+
+    @Test func `a firewall between a site and one public peer moves nothing, also when it opens`() throws {
+        var cluster = try sites { $0.addNode() }
+        cluster.network.isConnected = { min($0, $1) != 0 || max($0, $1) != 1 }
+        let hasMovedEarly = cluster.run(for: .seconds(200), grain: .seconds(1)) { !movedPorts($0).isEmpty }
+        #expect(cluster.deliversAll)
+        cluster.network.mend()
+        let hasMovedLate = cluster.run(for: .seconds(120), grain: .seconds(1)) { !movedPorts($0).isEmpty }
+        #expect(!hasMovedEarly)
+        #expect(!hasMovedLate)
+        #expect(cluster.pathFaults == [])
+    }
+
     @Test func `the flow returns to the usual port, and hole punching works again`() throws {
         var cluster = try movedSite()
         cluster.run(for: .seconds(300))

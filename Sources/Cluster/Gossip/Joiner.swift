@@ -91,7 +91,7 @@ struct Joiner: Sendable {
     private static let settlingTime = Duration.seconds(30)
     /// From a welcome until the table of a small cluster is read.
     private static let roundTripsForTable = 6
-    /// How long a seed gets no join request after a live member has answered for it, or in a long outage.
+    /// How long a seed gets no join request after a live member has answered for it.
     private static let seedPause = Duration.seconds(60)
 
     init(_ configuration: GossipConfiguration) {
@@ -184,7 +184,9 @@ struct Joiner: Sendable {
         let isMissing = seeds.isEmpty || unknownSeed(detector, now, using: &random) != nil
         seedsMissedSince = isMissing ? seedsMissedSince ?? now : nil
         guard let since = seedsMissedSince else { return [] }
-        if now - since >= Reconnection.eagerTime { nextSeedCheck = now + random.jittered(Self.seedPause) }
+        if let pause = Reconnection.slowPauseForSeed(after: now - since) {
+            nextSeedCheck = now + random.jittered(pause)
+        }
         return [.resolveSeeds]
     }
 

@@ -827,6 +827,7 @@ package struct PathTable: Sendable {
         let policy = peer.policy
         if !peer.works, policy.isOnDemand { effects.append(.failed(node)) }
         findings[node]?.source = nil
+        if mayHaveStaleEntry(peer), reconnection.spendPingAfterSearch(at: now) { tryOtherPorts(for: node) }
         // In a large cluster, all searches together send a few datagrams a second.
         let share = Duration.seconds(searches.count * (peer.worksDirectly ? 2 : 6))
         var longest = max(share, peer.works ? policy.searchPause.working : policy.searchPause.lost)
@@ -1042,9 +1043,17 @@ package struct PathTable: Sendable {
         let lost = lostPeers.shuffled(using: &random)
         let calls = reconnection.advance(among: lost, isMetered: surroundings.contact != nil, now, using: &random)
         for node in calls.probes { reprobe(node, now) }
-        for node in calls.sparePings {
-            if let endpoint = endpointForSparePort(of: node) { effects += ports.tryOtherPorts(node, at: endpoint) }
-        }
+        for node in calls.sparePings { tryOtherPorts(for: node) }
+    }
+
+    /// Whether a new flow might reach a peer to which the searches find no direct path.
+    private func mayHaveStaleEntry(_ peer: PathTableRow) -> Bool {
+        guard surroundings.isBehindNAT, !peer.worksDirectly, !hasMeteredEnd(peer) else { return false }
+        return isPublic(peer) || peer.lastDirect != nil
+    }
+
+    private mutating func tryOtherPorts(for node: NodeID) {
+        if let endpoint = endpointForSparePort(of: node) { effects += ports.tryOtherPorts(node, at: endpoint) }
     }
 
     /// The peers that are worth a call. A metered peer never is, and a metered node calls only public ones.

@@ -5,7 +5,8 @@ internal import LeaseLedger
 /// its uplink is back.
 ///
 /// While it reaches no peer beyond its LAN, it probes a few in each round. While it reaches no public peer, it also
-/// pings a few from a spare port, for `SourcePorts`. Public peers come first, and all others share the rest.
+/// pings a few from a spare port, for `SourcePorts`. Public peers come first, and all others share the rest. A live
+/// peer without a direct path gets such a ping after a search, because the searches keep a stale NAT entry alive.
 package struct Reconnection: Sendable {
     struct LostPeer {
         enum Kind {
@@ -31,15 +32,23 @@ package struct Reconnection: Sendable {
     private var outageStart: Instant?
     private var wasCutOff = false
     private var nextSparePing = Instant.zero
+    private var pingsAfterSearches = WorkBudget(burst: 3, interval: eagerInterval)
 
     /// After so long, the others may be off for the night or gone for good, while this node's uplink costs money.
-    /// Seeds are then asked less often, too.
-    package static let eagerTime = Duration.seconds(180)
+    private static let eagerTime = Duration.seconds(180)
     private static let eagerInterval = Duration.seconds(2)
     private static let slowInterval = Duration.seconds(4)
     private static let roundsPerSparePing = 4
     /// Between two pings from a spare port that add to the bytes of a long outage.
     private static let thriftyPause = Duration.seconds(90)
+
+    /// The pause until the next join request to a seed at whose address no member has been live for `outage`. Nil while
+    /// the usual one holds. Nodes without NAT ask too, because another part of a split cluster may be there.
+    package static func slowPauseForSeed(after outage: Duration) -> Duration? {
+        outage < eagerTime ? nil : .seconds(60)
+    }
+
+    mutating func spendPingAfterSearch(at now: Instant) -> Bool { pingsAfterSearches.spend(at: now) }
 
     /// A path is lost, or none has been proven yet.
     mutating func noteLoss(_ now: Instant) {

@@ -28,25 +28,33 @@ extension Experiment {
             pass(.seconds([1, 5, 40, 80, 200].randomElement(using: &random) ?? 1))
         }
         cluster.network.mend()
-        for router in cluster.routers.indices { cluster.routers[router].hasUplink = true }
+        let hasStaleEntries = cluster.routers.contains(where: \.lacksNAT)
+        for router in cluster.routers.indices {
+            cluster.routers[router].hasUplink = true
+            cluster.routers[router].lacksNAT = false
+        }
         for index in cluster.nodes.indices where !cluster.nodes[index].isRunning { cluster.start(index, seeds: seeds) }
         let limit = Duration.seconds(120 + 12 * cluster.nodes.count)
         if let time = expect("packets arrive", within: limit, grain: .milliseconds(500), \.deliversAll) {
             heals.append(time)
         }
-        cluster.run(for: limit, grain: .seconds(5)) { $0.pathFaults.isEmpty }
+        // Hole punching works again only after a moved flow has returned to the usual port.
+        cluster.run(for: hasStaleEntries ? limit + .seconds(900) : limit, grain: .seconds(5)) { $0.pathFaults.isEmpty }
         for fault in cluster.pathFaults { cluster.invariants.broken("P1: \(fault)", at: cluster.now) }
     }
 
     private mutating func causeFault() {
         let index = Int.random(in: cluster.nodes.indices, using: &random)
-        switch (Int.random(in: 0..<6, using: &random), cluster.nodes[index].router) {
+        switch (Int.random(in: 0..<7, using: &random), cluster.nodes[index].router) {
         case (0, let router?): cluster.routers[router].hasUplink = false
         case (1, let router?): cluster.restartRouter(router)
         case (2, let router?) where index != 0 && cluster.routers[router].kind != .firewall:
             cluster.restartRouter(router, renumbered: true)
         case (3, _): cluster.network.isConnected = { min($0, $1) != index - 1 || max($0, $1) != index }
         case (4, _): cluster.kill(0, power: true)
+        case (5, let router?) where index != 0 && [.filtering, .symmetric].contains(cluster.routers[router].kind):
+            cluster.restartRouter(router)
+            cluster.routers[router].lacksNAT = true
         default: cluster.kill(index, power: true)
         }
     }

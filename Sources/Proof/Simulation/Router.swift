@@ -73,6 +73,14 @@ package struct Router: Sendable {
         return true
     }
 
+    package mutating func addStaleFlow(from host: Endpoint, to destination: Endpoint, at now: Instant) {
+        staleFlows[Flow(host: host, destination: destination)] = now
+    }
+
+    func hasStaleFlow(from host: Endpoint, to address: AnyIPAddress, at now: Instant) -> Bool {
+        staleFlows.contains { $0.host == host && $0.destination?.address == address && now - $1 < lifetime }
+    }
+
     /// - Returns: the source with which the host's datagram leaves.
     package mutating func send(from host: Endpoint, to destination: Endpoint, at now: Instant) -> Endpoint {
         let flow = Flow(host: host, destination: kind == .symmetric ? destination : nil)

@@ -154,8 +154,15 @@ extension SimulatedCluster {
     /// A symmetric router's port cannot be predicted, so the other side must admit any.
     private func mayBeDirect(_ one: Int, _ other: Int) -> Bool {
         guard network.isConnected(one, other), network.isConnected(other, one) else { return false }
-        let kinds = [one, other].map { nodes[$0].router.map { routers[$0].kind } ?? .oneToOne }
+        let kinds = [routerKind(of: one, towards: other), routerKind(of: other, towards: one)]
         return isOneSite(one, other) || !kinds.contains(.symmetric) || kinds.contains(.open)
             || kinds.contains(.oneToOne)
+    }
+
+    /// A router with a stale entry passes only another port, as a symmetric one does.
+    private func routerKind(of index: Int, towards peer: Int) -> Router.Kind {
+        guard let router = nodes[index].router.map({ routers[$0] }) else { return .oneToOne }
+        let address = nodes[peer].router.map { routers[$0].address } ?? nodes[peer].endpoint.address
+        return router.hasStaleFlow(from: nodes[index].endpoint, to: address, at: now) ? .symmetric : router.kind
     }
 }

@@ -71,15 +71,27 @@ extension Need {
     }
 }
 
-/// What a former release may lack, by a command of leasectl that came with it.
+/// What a former release may lack.
 enum FormerFeature: String {
     /// Managed clusters, auto and names, since abc102d.
     case access
     /// Guests, metered machines, reports and the recovery of an admin, since fe849b05.
-    case guests = "device"
+    case guests
+    /// The upgrade notes offer going back to it, as they do since 125b0dc7.
+    case wayBack = "a way back"
 
-    /// Nil without a former release.
-    var isPresent: Bool? { Self.help?.contains("\n  \(rawValue) ") }
+    /// Judged by a command or flag that came with it. Nil without a former release.
+    var isPresent: Bool? {
+        switch self {
+        case .access: Self.commands?.contains("\n  access ")
+        case .guests: Self.commands?.contains("\n  device ")
+        case .wayBack: Self.help("node", "approve")?.contains("--force")
+        }
+    }
 
-    private static let help = try? Command.mustRun([Binaries.former("leasectl"), "--help"]).output
+    private static let commands = help()
+
+    private static func help(_ command: String...) -> String? {
+        try? Command.run([Binaries.former("leasectl")] + command + ["--help"]).output
+    }
 }

@@ -31,6 +31,26 @@ import Testing
         #expect(cluster.datagrams / 100 < (loss == 0 ? 450 : 900), "seed \(seed), loss \(loss)")
     }
 
+    /// Long delays stand in for busy processors. The claims are confirmed more than three seconds after the start.
+    @Test func `slow machines do not broadcast each other's claims`() throws {
+        var cluster = makeCluster(nodes: 64, seed: 1, settings: try testSettings())
+        cluster.network.latency = .milliseconds(100) ... .milliseconds(400)
+        let converged = cluster.run(for: .seconds(20)) { $0.isConverged }
+        #expect(converged)
+        #expect(cluster.datagrams / 64 < 700)
+    }
+
+    @Test func `a newcomer that never claims a subnet prolongs the mass start by 15 seconds at most`() {
+        var massStart = MassStart()
+        for comer in 1...8 as ClosedRange<UInt64> {
+            var record = NodeRecord.ofTest(comer)
+            record.claim = nil
+            massStart.arrived(record, from: record.nodeID, .zero)
+        }
+        #expect(massStart.announcesToAll(.zero + .seconds(14), members: 8))
+        #expect(!massStart.announcesToAll(.zero + .seconds(15), members: 8))
+    }
+
     @Test
     func `newcomers of a mass start are introduced once, and only to nodes that read the table here`()
         throws

@@ -958,7 +958,7 @@ struct GossipParts: ~Copyable, Sendable {
         let previous = ledger?.table[node]?.record
         let isNew = previous == nil
         sync.noteChange(now)
-        if isNew { massStart.arrived(record, from: received.sender, now) }
+        if isNew { massStart.arrived(record, from: received.sender, now) } else { massStart.updated(record) }
         if massStart.spreadsWithoutThisNode(node, isNew: isNew, members: liveCount, now) {
             sync.expectMissedUpdates()
         } else if !isRead {

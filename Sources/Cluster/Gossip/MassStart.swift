@@ -12,6 +12,9 @@ struct MassStart: Sendable {
     private var lastArrival = Instant.zero
     /// Nodes that joined shortly after this one started. They announce their claims themselves.
     private var newcomers: Set<NodeID> = []
+    /// The newcomers whose claims are not confirmed yet.
+    private var claiming: Set<NodeID> = []
+    private var hasBegun = false
     /// The nodes that have read this node's table, and when.
     private var readers: [NodeID: Instant] = [:]
     /// The peer whose table this node has read last.
@@ -24,6 +27,8 @@ struct MassStart: Sendable {
     private static let fewNewcomers = 4.0
     /// How long a node counts as newly started.
     private static let startPhase = Duration.seconds(3)
+    /// How long after its start a node waits for the newcomers' claims. A newcomer may be gone, or find no subnet.
+    private static let claimPhase = Duration.seconds(15)
     /// How long newcomers are introduced to a node that has read the table.
     private static let reading = Duration.seconds(3)
     private static let maxReaders = 256
@@ -42,6 +47,11 @@ struct MassStart: Sendable {
     /// Whether this node is one of many that have just started.
     func isUnderWay(_ now: Instant) -> Bool { hasJustStarted(now) && hasManyNewcomers }
 
+    /// Whether the nodes announce their claims themselves. On slow machines, that outlasts the arrivals.
+    private func hasOpenClaims(_ now: Instant) -> Bool {
+        isUnderWay(now) || hasBegun && !claiming.isEmpty && now - startedAt < Self.claimPhase
+    }
+
     func state(_ now: Instant, members: Int) -> TableSync.MassStartState {
         // The more nodes there are, the longer the last ones take.
         let end = lastArrival + .milliseconds(100) + .microseconds(2_500) * min(members, LeaseLedger.maxAcknowledgers)
@@ -51,16 +61,16 @@ struct MassStart: Sendable {
 
     /// Whether this node sends its record to all others itself, in place of a broadcast.
     func announcesToAll(_ now: Instant, members: Int) -> Bool {
-        isUnderWay(now) && members <= LeaseLedger.maxAcknowledgers
+        hasOpenClaims(now) && members <= LeaseLedger.maxAcknowledgers
     }
 
     /// How much longer the first acknowledgements of a claim may take.
-    func slack(_ now: Instant, members: Int) -> Duration { isUnderWay(now) ? .milliseconds(5) * members : .zero }
+    func slack(_ now: Instant, members: Int) -> Duration { hasOpenClaims(now) ? .milliseconds(5) * members : .zero }
 
     /// Whether a record reaches the nodes that need it without being passed on by this one.
     func spreadsWithoutThisNode(_ node: NodeID, isNew: Bool, members: Int, _ now: Instant) -> Bool {
         let announcesItself = newcomers.contains(node) && members <= LeaseLedger.maxAcknowledgers
-        return isUnderWay(now) && (isNew || announcesItself)
+        return isNew && isUnderWay(now) || announcesItself && hasOpenClaims(now)
     }
 
     /// The record of an unknown node has arrived.
@@ -69,7 +79,11 @@ struct MassStart: Sendable {
         if record.role == .member, record.claim == nil {
             arrivals.count(now)
             lastArrival = now
-            if hasJustStarted(now) { newcomers.insert(record.nodeID) }
+            if hasJustStarted(now) {
+                newcomers.insert(record.nodeID)
+                claiming.insert(record.nodeID)
+            }
+            if isUnderWay(now) { hasBegun = true }
         }
         pending.append((record.nodeID, sender == source))
         if hasManyNewcomers {
@@ -78,6 +92,11 @@ struct MassStart: Sendable {
             // Too few nodes have arrived together for a mass start.
             pending.removeFirst()
         }
+    }
+
+    /// A new version of a known node's record has arrived.
+    mutating func updated(_ record: NodeRecord) {
+        if record.claim.map({ $0.claimClass != .tentative }) == true { claiming.remove(record.nodeID) }
     }
 
     /// This node is reading the table of a peer.
@@ -118,6 +137,7 @@ struct MassStart: Sendable {
     /// Removes all state of a node.
     mutating func remove(_ node: NodeID) {
         newcomers.remove(node)
+        claiming.remove(node)
         readers[node] = nil
         pending.removeAll { $0.node == node }
         if source == node { source = nil }

@@ -68,78 +68,91 @@ package struct ConnectionCounters: Hashable, Sendable {
         otherDevices = ingress.acceptsPlainRoutes ? ingress.devices : []
     }
 
-    /// These two flags of TCP. As raw bytes they can be tested before the protocol, which costs the kernel more.
+    // Each step of a rule costs every connection some time. The kernel compares up to four raw bytes faster than it looks
+    // up the protocol, so TCP has chains of its own, whose rules do not name it again.
     private static let synAndReset = "@th,104,8 & 6"
     /// The condition for the packets that no `entries` lead anywhere.
     static let isEstablished = "\(synAndReset) == 0 meta l4proto 6"
-    private static let isCall = "tcp flags & (syn | ack) == syn"
-    private static let isAnswer = "tcp flags & (syn | ack) == syn | ack"
-    private static let isDatagram = "meta l4proto 17"
+    private static let isCall = "@th,104,8 & 18 == 2"
+    private static let isAnswer = "@th,104,8 & 18 == 18"
+    private static let (sourcePort, destinationPort) = ("@th,0,16", "@th,16,16")
+    private static let isDatagram = "ip protocol 17"
+    private static let isNoTest = "udp dport != \(TestTraffic.port)"
 
     /// Each packet counts for the first condition that it meets.
     private typealias Sorting = [(condition: String, flow: Flow)]
 
-    private static let incoming: Sorting = [
-        ("udp dport != \(TestTraffic.port)", .datagramsIn), (isDatagram, .testDatagrams),
-        ("\(isCall) tcp dport \(TestTraffic.port)", .testCalls), (isCall, .callsIn), (isAnswer, .answersIn),
+    private static let incomingSegments: Sorting = [
+        ("\(destinationPort) \(TestTraffic.port) \(isCall)", .testCalls), (isCall, .callsIn), (isAnswer, .answersIn),
     ]
-    private static let starting: Sorting = [("udp dport != \(TestTraffic.port)", .newDatagramsIn)]
     /// A container refuses a test call with a reset, which counts as an answer.
-    private static let outgoing: Sorting = [
-        ("udp dport != \(TestTraffic.port)", .datagramsOut),
-        ("\(isCall) tcp dport != \(TestTraffic.port)", .callsOut), (isAnswer, .answersOut),
-        ("tcp sport \(TestTraffic.port)", .answersOut),
+    private static let outgoingSegments: Sorting = [
+        ("\(isCall) \(destinationPort) != \(TestTraffic.port)", .callsOut), (isAnswer, .answersOut),
+        ("\(sourcePort) \(TestTraffic.port)", .answersOut),
     ]
+    private static let incomingDatagrams: Sorting = [(isNoTest, .datagramsIn), (isDatagram, .testDatagrams)]
 
     /// The rules for a base chain. They accept nothing, and an established TCP connection meets no others.
     func entries(_ stage: Stage) -> [String] {
         [
-            "\(Self.synAndReset) != 0 meta l4proto 6 jump \(stage)",
-            "ip saddr \(network) \(Self.isDatagram) jump \(stage)",
+            "\(Self.synAndReset) != 0 meta l4proto 6 jump \(stage)_tcp",
+            "\(Self.isDatagram) ip saddr \(network) jump \(stage)_udp",
         ]
     }
 
     /// The chains to which `entries` lead. Those of `tried` come too early to count new datagrams.
     func chains(_ stage: Stage) -> [TableContents.Chain] {
-        var rules = ["ip daddr \(subnet) \(isFromPeer) goto \(stage)_in"]
-        var counting = chains("in", stage, Self.incoming, ownSide: "daddr", device: "iifname")
-        if stage != .denied {
-            rules.append("ip saddr \(subnet) ip daddr \(network) ip daddr != \(subnet) goto \(stage)_out")
-            let device = stage == .tried ? "fib daddr oifname" : "oifname"
-            counting += chains("out", stage, Self.outgoing, ownSide: "saddr", device: device)
-        }
-        guard stage != .tried else { return [.init(name: "\(stage)", rules: rules)] + counting }
+        let tcp = chains("\(stage)_tcp", stage, incoming: Self.incomingSegments, outgoing: Self.outgoingSegments)
+        var udp = chains(
+            "\(stage)_udp", stage, incoming: Self.incomingDatagrams, outgoing: [(Self.isNoTest, .datagramsOut)])
+        guard stage != .tried else { return tcp + udp }
         let new = newDatagrams(stage)
-        return [.init(name: "\(stage)", rules: [new.entry] + rules)] + new.chains + counting
+        udp[0].rules.insert(new.entry, at: 0)
+        return tcp + udp + new.chains
+    }
+
+    /// The chains for one protocol. The first one leads to the others.
+    private func chains(_ name: String, _ stage: Stage, incoming: Sorting, outgoing: Sorting) -> [TableContents.Chain] {
+        var rules = ["ip daddr \(inSubnet) \(isFromPeer) goto \(name)_in"]
+        var counting = chains("\(name)_in", stage, incoming, ownSide: "daddr", device: "iifname")
+        if stage != .denied {
+            rules.append("ip saddr \(inSubnet) ip daddr \(network) ip daddr \(outsideSubnet) goto \(name)_out")
+            let device = stage == .tried ? "fib daddr oifname" : "oifname"
+            counting += chains("\(name)_out", stage, outgoing, ownSide: "saddr", device: device)
+        }
+        return [.init(name: name, rules: rules)] + counting
     }
 
     /// The chains that count `newDatagramsIn`, and the rule that leads there. A test datagram for a port that is in use
     /// ends here once it has passed, so that no application gets it.
     func newDatagrams(_ stage: Stage) -> (entry: String, chains: [TableContents.Chain]) {
-        let isNew = "ip daddr \(AnyIPBlock(subnet).quickMatch()) \(Self.isDatagram) ct state new"
+        let isNew = "\(Self.isDatagram) ip daddr \(inSubnet) ct state new"
         let entry = "\(isNew) \(isFromPeer) jump \(stage)_new"
         let text = TestTraffic.datagramText
         let isTest = "@th,32,16 \(8 + text.count) @th,64,64 0x\(text.prefix(8).map(\.hexadecimal).joined())"
         let held = stage == .passed ? isTest : nil
-        return (entry, chains("new", stage, Self.starting, ownSide: "daddr", device: "iifname", dropping: held))
+        let sorting: Sorting = [(Self.isNoTest, .newDatagramsIn)]
+        return (entry, chains("\(stage)_new", stage, sorting, ownSide: "daddr", device: "iifname", dropping: held))
     }
 
     /// The counters that some of these chains use.
     static func names(in chains: [TableContents.Chain]) -> [String] {
         let names = chains.flatMap(\.rules).compactMap { rule -> String? in
-            guard let start = rule.firstRange(of: "counter name \"")?.upperBound else { return nil }
-            return String(rule[start...].prefix { $0 != "\"" })
+            let parts = rule.utf8.split(separator: UInt8(ascii: "\"")).map(Substring.init)
+            return zip(parts, parts.dropFirst()).first { $0.0.hasSuffix("counter name ") }.map { String($0.1) }
         }
         return Set(names).sorted()
     }
 
-    private var isFromPeer: String { "ip saddr \(network) ip saddr != \(subnet)" }
+    private var inSubnet: String { AnyIPBlock(subnet).quickMatch() }
+    private var outsideSubnet: String { AnyIPBlock(subnet).quickMatch("!=") }
+    private var isFromPeer: String { "ip saddr \(network) ip saddr \(outsideSubnet)" }
 
     /// - Parameters:
     ///   - device: the expression for the interface towards the peer.
     ///   - held: the condition for the packets that are dropped after they are counted.
     private func chains(
-        _ direction: String, _ stage: Stage, _ sorting: Sorting, ownSide side: String, device: String,
+        _ name: String, _ stage: Stage, _ sorting: Sorting, ownSide side: String, device: String,
         dropping held: String? = nil
     ) -> [TableContents.Chain] {
         func counts(_ sorting: Sorting, _ way: Way) -> [String] {
@@ -148,12 +161,13 @@ package struct ConnectionCounters: Hashable, Sendable {
                 return (held.map { ["\(condition) \($0) \(count) drop"] } ?? []) + ["\(condition) \(count) return"]
             }
         }
-        let (name, apart) = ("\(stage)_\(direction)", sorting.filter(\.flow.hasWay))
+        let apart = sorting.filter(\.flow.hasWay)
+        let tunnels = apart.isEmpty ? [] : otherDevices
         var rules = excluded.map { "ip \(side) \($0) return" } + ["fib \(side) type local return"]
         rules += counts(sorting.filter { !$0.flow.hasWay }, usualWay)
-        rules += otherDevices.map { "\(device) \($0.asInterface) goto \(name)_tunnel" }
+        rules += tunnels.map { "\(device) \($0.asInterface) goto \(name)_tunnel" }
         let first = TableContents.Chain(name: name, rules: rules + counts(apart, usualWay))
-        return otherDevices.isEmpty ? [first] : [first, .init(name: "\(name)_tunnel", rules: counts(apart, .tunnel))]
+        return tunnels.isEmpty ? [first] : [first, .init(name: "\(name)_tunnel", rules: counts(apart, .tunnel))]
     }
 }
 

@@ -193,6 +193,7 @@ struct PacketField {
     // RFC 791 §3.1, RFC 8200 §3.
     static func source(_ family: IPFamily) -> Self { address(at: family == .v4 ? 12 : 8, family) }
     static func destination(_ family: IPFamily) -> Self { address(at: family == .v4 ? 16 : 24, family) }
+    static var ipv4Protocol: Self { Self(header: NFT_PAYLOAD_NETWORK_HEADER, offset: 9, length: 1) }
 
     /// Of an Ethernet frame.
     static var hardwareSource: Self { Self(header: NFT_PAYLOAD_LL_HEADER, offset: 6, length: 6) }

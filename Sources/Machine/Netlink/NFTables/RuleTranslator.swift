@@ -40,6 +40,7 @@ struct RuleTranslator {
         ("ct status dnat", [.connection(NFT_CT_STATUS)] + hasAny(of: 0x20)),
         ("ct status snat,dnat", [.connection(NFT_CT_STATUS)] + hasAny(of: 0x30)),
         ("ct status & dnat == 0", [.connection(NFT_CT_STATUS)] + hasNone(of: 0x20)),
+        ("ip protocol 17", [.load(.ipv4Protocol), .compare([17])]),
         ("meta iif 0", [.meta(NFT_META_IIF), .compare([0, 0, 0, 0])]),
         ("fib saddr type local", address(NFTA_FIB_F_SADDR, is: RTN_LOCAL)),
         ("fib saddr type != local", address(NFTA_FIB_F_SADDR, is: RTN_LOCAL, NFT_CMP_NEQ)),

@@ -31,7 +31,7 @@ package struct NodeID: Hashable, Comparable, Sendable, CustomStringConvertible {
     package var networkBytes: [UInt8] { withUnsafeBytes(of: bits.bigEndian) { Array($0) } }
 
     /// 32 hexadecimal digits.
-    package var description: String { bits.hexadecimal }
+    package var description: String { high.hexadecimal + low.hexadecimal }
 
     /// The first eight digits, for display.
     package var short: String { String(description.prefix(8)) }

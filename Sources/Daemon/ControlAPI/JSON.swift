@@ -94,6 +94,9 @@ package enum JSONValue: Hashable, Sendable {
 
     /// Escapes what RFC 8259 §7 demands, and what could steer a terminal or turn its text around.
     private static func quoted(_ text: String) -> String {
+        // Fast path for printable ASCII without a quote or a backslash.
+        let isPlain = text.utf8.allSatisfy { (0x20..<0x7F).contains($0) && $0 != 0x22 && $0 != 0x5C }
+        if isPlain { return "\"" + text + "\"" }
         var result = "\""
         for scalar in text.unicodeScalars {
             switch scalar {

@@ -8,9 +8,12 @@ $(if $(word 2,$(CURDIR)),$(error The path "$(CURDIR)" contains a space; move the
 # 1.4 MB of functions that nothing calls or that equal others.
 SWIFT_OPTIMISED = PKG_CONFIG_PATH=$(STATIC) swift build -c release --static-swift-stdlib -debug-info-format $(DEBUG_INFO) \
     -Xswiftc -Xfrontend -Xswiftc -function-sections -Xcc -ffunction-sections -Xcc -fdata-sections \
-    -Xlinker --no-export-dynamic -Xlinker --icf=safe
+    -Xlinker --no-export-dynamic -Xlinker --icf=safe $(call PRECOMPILED,release)
 SWIFT_RELEASE = $(SWIFT_OPTIMISED) -Xlinker "$$(Packaging/scripts/generate-release.sh)"
-# Installed programs are stripped anyway. DEBUG_INFO=dwarf gives line numbers to a debugger or a profiler.
+SWIFT_DEBUG = swift build -debug-info-format $(DEBUG_INFO) $(call PRECOMPILED,debug) $(DEBUG_FLAGS)
+# Halves the time for swift-crypto's C++ files.
+PRECOMPILED = -Xcxx -include-pch -Xcxx "$$($(CURDIR)/Packaging/scripts/precompile-headers.sh $(1) $(CURDIR)/.build/headers)"
+# It takes time, and installed programs are stripped anyway. DEBUG_INFO=dwarf gives line numbers to a debugger or a profiler.
 DEBUG_INFO = none
 # The linker looks here first, finds SQLite's archive and no shared library, and links SQLite statically. `deps` fills
 # the folder if the archive is installed, as on Debian and Ubuntu.
@@ -29,7 +32,7 @@ build: deps ## the release programs, in .build/release
 
 # Only what is installed: no simulator, and no support for tests.
 programs: deps
-	for program in $(notdir $(PROGRAMS)); do $(SWIFT_RELEASE) --product $$program || exit; done
+	FELT_PROGRAMS=1 $(SWIFT_RELEASE)
 
 # One debug build. FELT_BIN_DIR names programs that are built already, as CI does with the release programs.
 test: lab-deps $(if $(FELT_BIN_DIR),build-tests,build-debug) ## unit tests, simulations and real daemons in namespaces
@@ -38,17 +41,11 @@ test: lab-deps $(if $(FELT_BIN_DIR),build-tests,build-debug) ## unit tests, simu
 test-all: test-deps build build-tests ## also with runtimes, firewalls and a browser, which it installs
 	$(call TESTS,unit-test test $(REST))
 
-# Builds only what it shows, without optimising it and without what debuggers and editors need. Most of the time goes into
-# 330 C++ files of swift-crypto, which include the same headers. Compiling those once halves the time.
+# Builds only what it shows, without optimising it and without what editors need.
 DEMO = $(CURDIR)/.build/demo
-HEADERS = algorithm array functional memory string string_view type_traits utility vector
 demo: deps ## three machines in network namespaces
-	@echo "Building feltd and leasectl. On two cores this takes about two minutes."
-	@mkdir -p $(DEMO) && printf '#include <%s>\n' $(HEADERS) >$(DEMO)/headers.h
-	@$(dir $(realpath $(shell command -v swift)))clang -x c++-header -std=c++17 -O0 -fPIC -fblocks -DSWIFT_PACKAGE=1 -DDEBUG=1 \
-	    $(DEMO)/headers.h -o $(DEMO)/headers.pch
-	@FELT_DEMO=1 swift build --scratch-path $(DEMO) --disable-index-store -debug-info-format none \
-	    -Xcxx -include-pch -Xcxx $(DEMO)/headers.pch
+	@echo "Building feltd and leasectl. On two cores this takes two to six minutes."
+	@FELT_DEMO=1 $(SWIFT_DEBUG) --scratch-path $(DEMO) --disable-index-store
 	Integration/demo.py $(DEMO)/debug
 
 release: programs deb-deps rpm-deps ## a Debian package, an rpm, an archive and their checksums, in .build/files

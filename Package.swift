@@ -16,6 +16,8 @@ let logging = Target.Dependency.product(name: "Logging", package: "swift-log")
 
 /// `make demo` builds only feltd and leasectl, as fast as possible.
 let isDemo = Context.environment["FELT_DEMO"] != nil
+/// `make programs` builds only what is installed. With `--product`, the three programs would wait for each other.
+let isOnlyPrograms = Context.environment["FELT_PROGRAMS"] != nil
 /// `make arm64-test` builds only what it runs. It indexes only the tests, into this folder, because SwiftPM needs that.
 let crossIndex = Context.environment["FELT_CROSS_INDEX"]
 let isCrossBuild = crossIndex != nil
@@ -242,10 +244,12 @@ if Context.environment["FELT_FUZZ"] != nil {
 
 for target in package.targets where target.name.hasSuffix("Tests") { target.dependencies += ["TestNeeds", "TestSeed"] }
 
-if isDemo || isCrossBuild {
-    var others = ["felt-web", "check-ledger", "Exploration", "bench-entries", "IntegrationTests"]
-    if isDemo {
-        others += ["WebView", "felt-sim", "Simulation", "PathSimulation", "TestSupport", "TestSeed"]
+if isDemo || isOnlyPrograms || isCrossBuild {
+    var others = ["check-ledger", "Exploration", "bench-entries", "IntegrationTests"]
+    if isDemo || isCrossBuild { others.append("felt-web") }
+    if isDemo { others.append("WebView") }
+    if isDemo || isOnlyPrograms {
+        others += ["felt-sim", "Simulation", "PathSimulation", "TestSupport", "TestSeed"]
         others += package.targets.filter { $0.type == .test }.map(\.name)
     }
     package.products.removeAll { others.contains($0.name) }

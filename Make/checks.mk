@@ -15,7 +15,7 @@ lint: lint-swift lint-scripts lint-warnings ## checks the formatting and the scr
 
 # In its own folder, because other flags would make the next `make test` compile everything again.
 lint-warnings: deps
-	FELT_WARNINGS_ARE_ERRORS=1 swift build --build-tests --scratch-path .build/lint -debug-info-format none
+	FELT_WARNINGS_ARE_ERRORS=1 $(SWIFT_DEBUG) --build-tests --scratch-path .build/lint
 
 lint-swift:
 	swift format lint --strict --recursive $(SOURCES)

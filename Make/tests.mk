@@ -7,14 +7,14 @@
 
 # For runs with the release programs. This leaves out felt-web and its HTTP server.
 build-tests: deps
-	swift build --product feltPackageTests $(DEBUG_FLAGS)
+	$(SWIFT_DEBUG) --product feltPackageTests
 
 # The tests and all programs, as `swift test` builds them.
 build-debug: deps
-	swift build --build-tests $(DEBUG_FLAGS)
+	$(SWIFT_DEBUG) --build-tests
 
 debug-feltd debug-leasectl: debug-%: deps
-	swift build --product $* $(DEBUG_FLAGS)
+	$(SWIFT_DEBUG) --product $*
 
 # $(call TESTS,TARGETS,SUITES) runs the tests whose traits assign them to one of these targets (Tests/TestNeeds), and
 # optionally only those of some suites. ONLY='A B' replaces both by regular expressions, and JOBS sets how many suites run

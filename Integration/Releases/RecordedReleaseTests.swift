@@ -23,10 +23,8 @@ extension Integration {
             #expect(run.succeeded, "\(run)")
         }
 
-        /// 35a265e has no list, because that of d6ac7d0 contains it.
-        @Test(arguments: releases.filter { fileExists("\(folder)/\($0)/interface") })
-        func `no command, flag, setting, JSON key, metric or route of a release is gone`(release: String) throws {
-            let run = try check("interface", of: release)
+        @Test func `no command, flag, setting, JSON key, metric or route of a release is gone`() throws {
+            let run = try check("interface", of: ".")
             #expect(run.succeeded, "\(run)")
         }
     }

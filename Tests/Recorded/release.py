@@ -5,6 +5,8 @@ release.py record|check state|managed|guests|interface FOLDER-WITH-PROGRAMS Test
 
 A record is made once, with the programs of the release, and never changed. Its keys protect nothing.
 
+`check interface` takes Tests/Recorded itself, and checks all releases at once.
+
 `check state` includes the guests, if the record has some. `record guests` needs a kernel with WireGuard: without one,
 run it in Integration/with-wireguard with a folder in .build/logs, and move the result."""
 

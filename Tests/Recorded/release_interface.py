@@ -253,11 +253,15 @@ def missing(wanted, lines):
 
 
 def check(lab, folder):
-    has_guests = (folder / "guests").exists()
-    lines = observe(lab, has_web=True, has_access=(folder / "managed").exists(), has_guests=has_guests)
+    """Checks the lists of all releases in the folder, because observing the programs takes long."""
+    releases = {file.parent.name: recorded(file.parent) for file in sorted(folder.glob("*/interface"))}
+    assert releases, f"{folder} holds no release's interface"
+    wanted = set().union(*releases.values())
+    lines = observe(lab, has_web=True, has_access=True, has_guests=True)
     deadline = time.monotonic() + 60
     # Some keys appear only once feltd has noticed something.
-    while (gone := missing(recorded(folder), lines)) and time.monotonic() < deadline:
+    while (gone := missing(wanted, lines)) and time.monotonic() < deadline:
         time.sleep(2)
-        lines.update(answers(lab), managed_answers(lab), routes(lab), guest_answers(lab) if has_guests else ())
-    assert not gone, f"{folder.name} had these, and programs may rely on them:\n" + "\n".join(sorted(gone))
+        lines.update(answers(lab), managed_answers(lab), routes(lab), guest_answers(lab))
+    losses = [f"{name}: {line}" for name, had in releases.items() for line in sorted(gone & had)]
+    assert not losses, "Releases had these, and programs may rely on them:\n" + "\n".join(losses)

@@ -55,8 +55,8 @@ struct WayBackTests {
             try await waitUntil("the new rule holds", admin.pods[0].ping(invited.pods[0], limit: 1)) { $0.succeeded }
             try await expectOpen([db], from: admin)
             try await expectOpen([], from: removed)
-            try await lab.expectMail(
-                to: admin, from: [company.shop, removed, invited], arrives: [company.shop, invited])
+            let letter = invited.pods[0].namespace.letter("invited", to: admin.pods[0].address)
+            try await company.expect([company.letter(1, 0), letter], closed: [company.letter(2, 0)])
             #expect(try !company.shop.leasectl.run("status", "-o", "json").output.contains("roster-refused"))
             #expect(try !company.shop.leasectl.list().contains { $0.node == waiting.name })
         }

@@ -1,6 +1,6 @@
 # The packages, and their tests.
 
-.PHONY: deb-deps rpm-deps deb test-deb sbom
+.PHONY: deb-deps rpm-deps deb test-deb sbom rehearsal-deps rehearse-release rehearse-install-line
 
 DEB_OUTPUT = .build/deb
 
@@ -29,3 +29,14 @@ sbom: build
 	swift package resolve
 	Packaging/scripts/sbom.py "$$(Packaging/scripts/version.sh)" $(PROGRAMS) >.build/felt.cdx.json
 	@echo .build/felt.cdx.json
+
+rehearsal-deps:
+	@{ $(call INSTALLED,podman catatonit debootstrap python3-yaml); } || { apt-get update -qq && \
+	    apt-get install -y -qq --no-install-recommends podman catatonit debootstrap python3-yaml; }
+
+# These build the last commit in a new Debian root. REHEARSAL=--warm keeps what the last one has compiled.
+rehearse-release: rehearsal-deps ## runs the steps of the release workflow, and publishes nothing
+	Packaging/rehearsal/rehearse.py workflow $(REHEARSAL)
+
+rehearse-install-line: rehearsal-deps
+	Packaging/rehearsal/rehearse.py install-line $(REHEARSAL)

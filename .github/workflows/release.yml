@@ -1,10 +1,12 @@
-# Builds and tests a release for each tag, and attaches its files.
+# Builds and tests a release for each tag, and attaches its files. A run that is started by hand publishes nothing.
+# `make rehearse-release` runs the steps of the job `build` on your own machine.
 name: release
 on:
   push:
     tags: ["v*"]
+  workflow_dispatch:
 permissions:
-  contents: write
+  contents: read
 jobs:
   build:
     strategy:
@@ -28,9 +30,13 @@ jobs:
         with:
           name: ${{ matrix.runner }}
           path: .build/files
+          if-no-files-found: error
   publish:
     needs: build
+    if: github.event_name == 'push'
     runs-on: ubuntu-24.04
+    permissions:
+      contents: write
     steps:
       - uses: actions/download-artifact@v4
         with:

@@ -1,10 +1,10 @@
 import Addressing
 import LeaseLedger
-import Simulation
 import Testing
 
 @testable import Gossip
 @testable import Paths
+@testable import Simulation
 
 /// Routers that keep stale NAT entries, and healthy sites that look as if theirs did.
 @Suite struct StaleFlowTests {
@@ -92,6 +92,31 @@ import Testing
         cluster.run(for: .seconds(400))
         #expect(movedPorts(cluster) == [])
         #expect(cluster.pathFaults == [])
+    }
+
+    /// Node 0 is behind a port forward. Its neighbour has called the shop from the same port, and now gets its packets.
+    @Test(arguments: [true, false])
+    func `two machines at one endpoint do not take the path from each other`(neighbourRelays: Bool) throws {
+        var cluster = SimulatedCluster(seed: 1, settings: try testSettings("10.244.0.0/16"))
+        let (server, _, neighbour) = (cluster.addNode(), cluster.addNode(), cluster.addNode())
+        cluster.addSite([shop], behind: .filtering)
+        cluster.addSite([server, neighbour], behind: .oneToOne, firstHost: 20)
+        cluster.nodes[neighbour].relaysPackets = neighbourRelays
+        for index in cluster.nodes.indices { cluster.start(index, seeds: index == server ? [] : [server]) }
+        cluster.run(for: .seconds(60))
+        let source = Endpoint(address: cluster.routers[0].address, port: 40_000)
+        cluster.routers[1].diverted[source] = cluster.nodes[neighbour].endpoint
+        var history = [movedPorts(cluster)]
+        for _ in 0..<400 {
+            cluster.run(for: .seconds(1))
+            if movedPorts(cluster) != history.last { history.append(movedPorts(cluster)) }
+        }
+        #expect(history == [[]])
+        #expect(cluster.deliversAll == neighbourRelays)
+
+        cluster.kill(neighbour, power: true)
+        let hasHealed = heals(&cluster, within: 25)
+        #expect(hasHealed)
     }
 
     @Test func `a firewall between a site and one public peer moves nothing, also when it opens`() throws {

@@ -827,7 +827,7 @@ package struct PathTable: Sendable {
         let policy = peer.policy
         if !peer.works, policy.isOnDemand { effects.append(.failed(node)) }
         findings[node]?.source = nil
-        if mayHaveStaleEntry(peer), reconnection.spendPingAfterSearch(at: now) { tryOtherPorts(for: node) }
+        if mayHaveStaleEntry(node, peer), reconnection.spendPingAfterSearch(at: now) { tryOtherPorts(for: node) }
         // In a large cluster, all searches together send a few datagrams a second.
         let share = Duration.seconds(searches.count * (peer.worksDirectly ? 2 : 6))
         var longest = max(share, peer.works ? policy.searchPause.working : policy.searchPause.lost)
@@ -1047,9 +1047,12 @@ package struct PathTable: Sendable {
     }
 
     /// Whether a new flow might reach a peer to which the searches find no direct path.
-    private func mayHaveStaleEntry(_ peer: PathTableRow) -> Bool {
-        guard surroundings.isBehindNAT, !peer.worksDirectly, !hasMeteredEnd(peer) else { return false }
-        return isPublic(peer) || peer.lastDirect != nil
+    private func mayHaveStaleEntry(_ node: NodeID, _ peer: PathTableRow) -> Bool {
+        guard surroundings.isBehindNAT, !peer.worksDirectly, !hasMeteredEnd(peer),
+            isPublic(peer) || peer.lastDirect != nil, let endpoint = endpointForSparePort(of: node)
+        else { return false }
+        // Two machines of one site may share the endpoint. A move would take the path from the one that answers there.
+        return !relays.reached.contains { peers[$0]?.path == .direct(endpoint) }
     }
 
     private mutating func tryOtherPorts(for node: NodeID) {

@@ -40,6 +40,8 @@ package struct Router: Sendable {
     package var blocksSparePorts = false
     /// The nodes on the LAN. Other LANs use the same addresses.
     package var hosts: [Endpoint: Int] = [:]
+    /// For a port forward, as `oneToOne`: the senders whose datagrams go to a neighbour that has called them first.
+    package var diverted: [Endpoint: Endpoint] = [:]
     private var ports: [Flow: UInt16] = [:]
     private var mappings: [UInt16: Mapping] = [:]
     /// The port that a host gets if it is free.
@@ -100,7 +102,9 @@ package struct Router: Sendable {
     /// The address and port on the LAN to which it passes a datagram for this port.
     func socket(at port: UInt16, from source: Endpoint, at now: Instant) -> Endpoint? {
         guard hasUplink, !lacksNAT else { return nil }
-        if kind == .oneToOne { return hosts.keys.min().map { Endpoint(address: $0.address, port: port) } }
+        if kind == .oneToOne {
+            return diverted[source] ?? hosts.keys.min().map { Endpoint(address: $0.address, port: port) }
+        }
         guard isInUse(port, now), let mapping = mappings[port],
             kind == .open || mapping.destinations[source].map({ now - $0 < lifetime }) == true
         else { return nil }

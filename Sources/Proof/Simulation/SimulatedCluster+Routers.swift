@@ -37,8 +37,11 @@ extension SimulatedCluster {
     }
 
     /// The address that an operator gives others to join the node.
-    func seedEndpoint(of index: Int) -> Endpoint {
-        guard let router = nodes[index].router, routers[router].kind == .oneToOne else { return nodes[index].endpoint }
+    func seedEndpoint(of index: Int, for joiner: Int? = nil) -> Endpoint {
+        let isNeighbour = joiner.map { $0 != index && isOneSite($0, index) } ?? false
+        guard let router = nodes[index].router, routers[router].kind == .oneToOne, !isNeighbour else {
+            return nodes[index].endpoint
+        }
         return Endpoint(address: routers[router].address, port: nodes[index].endpoint.port)
     }
 

@@ -136,7 +136,7 @@ package struct SimulatedCluster {
             give(.ledger(.committed(commit.record.version)), to: index)
         case .resolved(let index, let run):
             guard nodes[index].run == run, nodes[index].isRunning else { return }
-            give(.seeds(nodes[index].seeds.map { seedEndpoint(of: $0) }), to: index)
+            give(.seeds(nodes[index].seeds.map { seedEndpoint(of: $0, for: index) }), to: index)
         case .resume(let index): resume(index)
         case .renew(let index, let run):
             guard nodes[index].run == run, nodes[index].isRunning else { return }

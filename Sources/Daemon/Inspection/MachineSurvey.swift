@@ -167,7 +167,11 @@ package struct MachineSurvey: Sendable {
     private func read(_ names: Names, into facts: inout MachineFacts) {
         let (port, suffix) = (names.status.divertedPort, names.status.suffix)
         let wanted = port == nil || !names.areDue ? nil : MadeNetwork(beside: database)
-        facts.deadWatchers = names.files.deadWatchers(of: instance, wanted: wanted)
+        if !names.files.deadWatchers(of: instance, wanted: wanted).isEmpty {
+            // Looks again, because an upgrade restarts the watchers just before a script asks for the status.
+            usleep(250_000)
+            facts.deadWatchers = names.files.deadWatchers(of: instance, wanted: wanted)
+        }
         // A dnsmasq that has run also answers for the machines' own names. Otherwise it is missed once a container has a
         // name, or as soon as `leasectl network` has run if it is not even installed.
         let hasNames = names.status.total > 0

@@ -147,7 +147,8 @@ extension SimulatedCluster {
             $0 != one && $0 != other && nodes[$0].relaysPackets && !nodes[$0].isMetered && mayBeDirect(one, $0)
                 && mayBeDirect($0, other)
         }
-        return hasRelay ? .relayed ... .relayed : nil
+        // A stale entry for another machine at the same address leaves this pair's direct path alone.
+        return hasRelay ? (deliversDirectly(from: one, to: other) ? .privateNetwork : .relayed) ... .relayed : nil
     }
 
     private func isOneSite(_ one: Int, _ other: Int) -> Bool {

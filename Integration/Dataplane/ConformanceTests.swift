@@ -1,3 +1,4 @@
+internal import Addressing
 internal import Glibc
 import Testing
 
@@ -88,6 +89,9 @@ struct Conformance: Sendable, CustomTestStringConvertible {
         try await peer.bringUp()
         try await node.bringUp()
         guard role == .released else { return }
+        // WireGuard's first handshake may arrive before the peer knows this node. Without a subnet, none would follow.
+        let tunnelAddress = "\(try peer.subnetEnv().subnet.base)"
+        if device == "flannel-wg" { try await node.namespace.reaches(tunnelAddress) }
         try node.leasectl.must("release", "--force")
         try await waitUntil("the subnet is given back") { fileExists(node.subnetFile) ? node.subnetFile : nil }
     }

@@ -1051,7 +1051,7 @@ package struct PathTable: Sendable {
         guard surroundings.isBehindNAT, !peer.worksDirectly, !hasMeteredEnd(peer),
             isPublic(peer) || peer.lastDirect != nil, let endpoint = endpointForSparePort(of: node)
         else { return false }
-        // Two machines of one site may share the endpoint. A move would take the path from the one that answers there.
+        // Two peers behind one router may share the endpoint. Moving the flow would cut off the peer that answers there.
         return !relays.reached.contains { peers[$0]?.path == .direct(endpoint) }
     }
 

@@ -1,3 +1,4 @@
+internal import ControlAPI
 internal import FoundationEssentials
 
 /// Runs leasectl with one node's socket and database, in its namespace.
@@ -28,15 +29,24 @@ struct Leasectl {
         return command
     }
 
-    func list() throws -> [Lease] { try decode(["list"]) }
-    func members() throws -> [Member] { try decode(["members"]) }
-    func status() throws -> Status { try decode(["status"]) }
+    // If feltd does not answer, leasectl reads these two from the database.
+    func list() throws -> [Lease] { try (try? ask(ControlMethods.list)) ?? decode(["list"]) }
+    func members() throws -> [Member] { try (try? ask(ControlMethods.members)) ?? decode(["members"]) }
+
+    func status() throws -> Status { try ask(ControlMethods.status) }
     /// A node's lease as this node knows it.
     func lease(of node: Node) throws -> Lease? { try list().first { $0.node == node.name } }
     /// One of the daemon's counters.
     func count(_ counter: String) throws -> Double { try status().gossip[counter, default: 0] }
     func keys() throws -> Keys { try decode(["key", "list"]) }
     func addKey() throws -> AddedKey { try decode(["key", "add", "--generate"]) }
+
+    /// Gets what `-o json` prints for a method, with leasectl's client but without its process. Tests poll thousands of
+    /// times, and a debug build of leasectl needs a tenth of a second to start.
+    private func ask<Value: Decodable>(_ method: ControlMethod<NoParameters, some Codable & Sendable>) throws -> Value {
+        let result = try ControlClient(path: socket, timeout: 5).call(method)
+        return try JSONDecoder().decode(Value.self, from: Data(JSONLine.encode(result)))
+    }
 
     func decode<Value: Decodable>(_ words: [String]) throws -> Value { try decode(run(["-o", "json"] + words)) }
 

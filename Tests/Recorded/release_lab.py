@@ -7,6 +7,7 @@ from pathlib import Path
 
 from feltlab import daemon, processes
 from feltlab.commands import run
+from feltlab.felt import ask
 from feltlab.field import Field
 from feltlab.namespaces import enter
 
@@ -67,7 +68,7 @@ class Lab(Field):
     def is_ready(self, node):
         status = self.running[node, "feltd"].poll()
         assert status is None, f"feltd of n{node} has ended with status {status}"
-        return self.socket(node).exists() and self.json(node, "status")["ready"]
+        return ask(str(self.socket(node)), "status", timeout=5)["ready"]
 
     def start_cluster(self, count, *settings):
         self.start(1, *settings)

@@ -6,9 +6,10 @@ $(if $(word 2,$(CURDIR)),$(error The path "$(CURDIR)" contains a space; move the
 
 # Nothing links against the programs. Without exported symbols they are 1.6 MB smaller, and the linker removes another
 # 1.4 MB of functions that nothing calls or that equal others.
-SWIFT_OPTIMISED = PKG_CONFIG_PATH=$(STATIC) swift build -c release --static-swift-stdlib -debug-info-format $(DEBUG_INFO) \
+RELEASE_FLAGS = -c release --static-swift-stdlib -debug-info-format $(DEBUG_INFO) \
     -Xswiftc -Xfrontend -Xswiftc -function-sections -Xcc -ffunction-sections -Xcc -fdata-sections \
-    -Xlinker --no-export-dynamic -Xlinker --icf=safe $(call PRECOMPILED,release)
+    -Xlinker --no-export-dynamic -Xlinker --icf=safe
+SWIFT_OPTIMISED = PKG_CONFIG_PATH=$(STATIC) swift build $(RELEASE_FLAGS) $(call PRECOMPILED,release)
 SWIFT_RELEASE = $(SWIFT_OPTIMISED) -Xlinker "$$(Packaging/scripts/generate-release.sh)"
 SWIFT_DEBUG = swift build -debug-info-format $(DEBUG_INFO) $(call PRECOMPILED,debug) $(DEBUG_FLAGS)
 # Halves the time for swift-crypto's C++ files.

@@ -1,6 +1,7 @@
 # The packages, and their tests.
 
-.PHONY: deb-deps rpm-deps deb test-deb sbom rehearsal-deps rehearse-release rehearse-install-line
+.PHONY: deb-deps rpm-deps machine-deps deb test-deb sbom rehearsal-deps rehearse-release rehearse-install-line \
+    rehearse-arm64
 
 DEB_OUTPUT = .build/deb
 
@@ -10,14 +11,17 @@ deb-deps:
 rpm-deps:
 	@command -v rpmbuild >/dev/null || { apt-get update -qq && apt-get install -y -qq --no-install-recommends rpm; }
 
+# For Debian machines under systemd, and the package that they install.
+machine-deps: deb-deps
+	@{ $(call INSTALLED,debootstrap systemd-container procps); } || \
+	    apt-get install -y -qq --no-install-recommends debootstrap systemd-container procps
+
 deb: programs deb-deps
 	Packaging/scripts/deb.sh $(RELEASE) $(DEB_OUTPUT)
 
 # Installs, runs, upgrades, removes and purges the package in a separate Debian root, and sets up two machines with it.
 # Then tests the units' sandbox, their order at boot, that they hold up no boot, and the rpm.
-test-deb: programs deb-deps rpm-deps
-	@{ $(call INSTALLED,debootstrap systemd-container procps); } || \
-	    apt-get install -y -qq --no-install-recommends debootstrap systemd-container procps
+test-deb: programs machine-deps rpm-deps
 	Packaging/scripts/test-deb.sh $(RELEASE)
 	Packaging/scripts/deb.sh $(RELEASE) $(DEB_OUTPUT)
 	for part in up changes service boot names many rpm; do \
@@ -40,3 +44,7 @@ rehearse-release: rehearsal-deps ## runs the steps of the release workflow, and 
 
 rehearse-install-line: rehearsal-deps
 	Packaging/rehearsal/rehearse.py install-line $(REHEARSAL)
+
+# Cross-builds the package, and lets an emulated arm64 machine with it join an amd64 machine.
+rehearse-arm64: programs machine-deps
+	Integration/arm64/run unpack release-build package install

@@ -129,8 +129,8 @@ old-nft-sample: test-deps build build-tests
 	Integration/Containers/unpack-oldest .build/old-nft nft
 	FELT_RUNTIMES=$(CURDIR)/.build/old-nft/bin $(call TESTS,$@)
 
-# Builds for arm64, and runs the unit tests, the simulator and two daemons in emulation.
-arm64-test:
+# Builds for arm64, and runs the unit tests, the simulator, two daemons and the package in emulation.
+arm64-test: programs machine-deps
 	Integration/arm64/run
 
 runtimes:

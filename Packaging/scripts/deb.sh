@@ -38,4 +38,4 @@ install -m 755 Packaging/deb/postinst Packaging/deb/prerm Packaging/deb/postrm "
 (cd "$root" && find usr -type f -print0 | sort -z | xargs -0 md5sum) >"$root/DEBIAN/md5sums"
 mkdir -p "$output"
 # The three programs share most of their code, which only this level's window sees. Unpacking takes 65 MB of memory.
-dpkg-deb -Zxz -z9 --root-owner-group --build "$root" "$output/felt_${version}_$architecture.deb"
+dpkg-deb -Zxz -z"${DEB_XZ_LEVEL:-9}" --root-owner-group --build "$root" "$output/felt_${version}_$architecture.deb"

@@ -16,7 +16,7 @@ until_true() {
 }
 
 # In emulation, `podman exec` would take a quarter of a minute.
-fetch() { nsenter --target "$(cat /run/arm.pid)" --net busybox wget -qO - "http://10.244.1.2/$1"; }
+fetch() { nsenter --target "$(cat /run/arm.pid)" --net timeout 60 busybox wget -qO - "http://10.244.1.2/$1"; }
 
 echo pi >/proc/sys/kernel/hostname
 echo nameserver 127.0.0.1 >/etc/resolv.conf

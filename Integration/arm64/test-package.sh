@@ -25,7 +25,7 @@ ip -n "$name-sw" link set p2 master switch up
 timeout 1h ip netns exec "$name-sw" "$@" "$here/join.sh" "$arm64" "$(on 1 'leasectl token')" \
     "$(on 1 'sha256sum </bin/busybox')" &
 emulator=$!
-trap 'kill "$emulator" 2>/dev/null; clean' EXIT
+trap 'kill "$emulator" 2>/dev/null || true; clean' EXIT
 
 # Bytes 18 and 19 of a program name its architecture.
 is_for_arm64() { [ "$(od -An -j18 -N2 -tx2 "$1")" = " 00b7" ]; }

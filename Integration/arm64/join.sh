@@ -15,8 +15,11 @@ until_true() {
     done
 }
 
-# In emulation, `podman exec` would take a quarter of a minute.
-fetch() { nsenter --target "$(cat /run/arm.pid)" --net timeout 60 busybox wget -qO - "http://10.244.1.2/$1"; }
+# Saves a file of the other container in /root. In emulation, `podman exec` would take a quarter of a minute.
+fetch() {
+    nsenter --target "$(cat /run/arm.pid)" --net timeout 60 busybox wget -qO "/root/$1" "http://10.244.1.2/$1" &&
+        [ -s "/root/$1" ]
+}
 
 echo pi >/proc/sys/kernel/hostname
 echo nameserver 127.0.0.1 >/etc/resolv.conf
@@ -35,12 +38,12 @@ tar -C /usr -c bin/busybox | podman import --quiet - busybox
 podman --cgroup-manager=cgroupfs run --detach --cgroups=disabled --pidfile /run/arm.pid --network felt --name arm \
     --ip 10.244.2.2 busybox busybox httpd -f -h /bin
 
-until_true fetch busybox >/dev/null
-[ "$(fetch busybox | sha256sum)" = "$checksum" ] || { echo "the amd64 container's file arrived changed" >&2 && exit 1; }
+until_true fetch busybox
+[ "$(sha256sum </root/busybox)" = "$checksum" ] || { echo "the amd64 container's file arrived changed" >&2 && exit 1; }
 echo "The arm64 container has fetched a file from the amd64 container."
 # The other container publishes the checksum of what it has fetched.
-until_true fetch fetched &>/dev/null
-[ "$(fetch fetched)" = "$(sha256sum </usr/bin/busybox)" ] || { echo "this machine's file arrived changed" >&2 && exit 1; }
+until_true fetch fetched
+[ "$(cat /root/fetched)" = "$(sha256sum </usr/bin/busybox)" ] || { echo "this machine's file arrived changed" >&2 && exit 1; }
 
 systemctl start felt-web
 until_true curl --silent --fail --output /root/metrics http://127.0.0.1:8474/metrics

@@ -1,3 +1,4 @@
+internal import ControlAPI
 import Testing
 
 /// A project of the real Compose, which FELT_RUNTIMES has. Its services run busybox unless the test says otherwise.
@@ -45,10 +46,9 @@ extension ContainerRuntime {
         return docker
     }
 
-    /// The major version of Docker.
-    func release() throws -> Int {
-        let version = try mustRun(["version", "--format", "{{.Server.Version}}"]).output
-        return try #require(Int(version.prefix { $0 != "." }))
+    /// The version of dockerd.
+    func version() throws -> ProgramVersion {
+        try #require(ProgramVersion(in: try mustRun(["version", "--format", "{{.Server.Version}}"]).output))
     }
 
     /// Waits until the C libraries in a container of that image give these addresses.

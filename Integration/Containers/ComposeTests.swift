@@ -110,7 +110,7 @@ extension Integration {
             try await peer.expectNames("db", "front", "till", "web")
             try await docker.expect("db.felt.internal", [site.db.address], in: "till", site.resolvers)
             // Earlier releases fall back to public servers, and Felt diverts those queries.
-            let lacksServers = try docker.release() >= 28
+            let lacksServers = try docker.version() >= ProgramVersion(28)
             #expect(try site.findings() == (lacksServers ? ["container-dns web"] : []))
             if lacksServers { try await docker.fix("container-dns") }
             try await docker.expect("db.felt.internal", [site.db.address], in: "web", site.resolvers)

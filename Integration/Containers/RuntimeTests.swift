@@ -222,11 +222,41 @@ extension Integration {
 
                 let docker = try await ContainerRuntime(.docker, on: node)
                 try await docker.start()
+                guard try docker.version() >= ProgramVersion(20, 10, 15) else {
+                    return try await expectComposeRefused(by: docker, for: "10.244.0.0/16")
+                }
                 _ = try docker.fitNetwork(["--compose"])
                 try docker.stop()
                 try await docker.start()
                 for project in 1...8 { try docker.mustRun(["network", "create", "shop\(project)_default"]) }
             }
+        }
+
+        @Test func `a VPN's route over the subnet stops --compose, unless it is in another table`() async throws {
+            try await Lab.with(nodes: 1) { lab in
+                let node = lab.nodes[0]
+                try await node.bringUp()
+                try node.namespace.ip("link add vpn up type bridge")
+                try node.namespace.ip("route add 10.128.0.0/9 dev vpn")
+                let docker = try await ContainerRuntime(.docker, on: node)
+                try await docker.start()
+                try await expectComposeRefused(by: docker, for: "10.128.0.0/9")
+
+                try node.namespace.ip("route delete 10.128.0.0/9 dev vpn")
+                try node.namespace.ip("route add 10.128.0.0/9 dev vpn table 52")
+                _ = try docker.fitNetwork(["--compose"])
+                try docker.stop()
+                try await docker.start()
+                try docker.mustRun(["network", "create", "shop_default"])
+            }
+        }
+
+        /// Also checks that dockerd starts again.
+        private func expectComposeRefused(by docker: ContainerRuntime, for route: String) async throws {
+            let refused = try docker.machine.run(["leasectl", "network", "docker", "--compose"])
+            #expect(!refused.succeeded && refused.errors.contains("the route to \(route) covers"), "\(refused.report)")
+            try docker.stop()
+            try await docker.start()
         }
 
         @Test func `after a change of the subnet doctor says how Compose projects get networks of the new one`()

@@ -2,6 +2,7 @@ internal import Addressing
 internal import ControlAPI
 internal import Documents
 internal import Glibc
+internal import Netlink
 internal import POSIX
 
 /// Docker's daemon.json, with defaults that give every network of a Compose project a part of the machine's lease.
@@ -74,6 +75,25 @@ struct DockerDefaults {
         if let address = daemon["--bip"].flatMap(Self.address), lease.subnet.contains(address) {
             throw refusal("dockerd's --bip gives \(lease.subnet) to docker0; restart it without that option")
         }
+    }
+
+    /// Throws if a route covers the subnet. Docker takes no network from such a pool, and dockerd may not even start.
+    /// From 20.10.15 on, it minds only routes with link scope.
+    func checkRoutes(over lease: LeaseVariables, docker: ProgramVersion?) throws {
+        let mindsAll = docker.map { $0 < ProgramVersion(20, 10, 15) } ?? false
+        var netlink = try NetlinkSocket()
+        let covering = try netlink.routes { route in
+            guard let block = route.destination.v4, block.contains(lease.subnet) else { return false }
+            // A default route does not count, nor does that of docker0, which leaves the subnet.
+            if block.base.isUnspecified || route.isConnected && block == lease.subnet { return false }
+            return mindsAll || route.scope == Route.linkScope
+        }
+        guard let route = covering.first else { return }
+        let upgrade = route.scope == Route.linkScope ? "" : "install Docker 20.10.15 or later, or "
+        let isInUse = try hasPool(in: lease.network ?? lease.subnet, length: lease.subnet.prefixLength)
+        throw refusal(
+            "Docker would not use \(lease.subnet), because the route to \(route.destination) covers it; \(upgrade)"
+                + (isInUse ? "restore \(copy) and " : "") + "run this without --compose")
     }
 
     private func refusal(_ reason: String) -> ControlError {

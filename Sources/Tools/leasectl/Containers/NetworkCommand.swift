@@ -258,6 +258,7 @@ struct NetworkCommand: ParsableCommand {
         if Array(text.utf8) != file.present {
             // dockerd does not start if an interface covers its whole pool.
             try lease.checkFree(forNetworksOf: DockerDefaults.networkLength(in: lease.subnet))
+            try file.checkRoutes(over: lease, docker: ProgramVersion(in: String(version)))
             try Files.makeDirectories(Files.parent(of: file.place))
             if try !isForCompose(lease) || !Files.exists(file.copy) {
                 // Also if there was no file. Otherwise the next change would keep Felt's own text as the original.

@@ -243,6 +243,11 @@ extension Integration {
                 try await expectComposeRefused(by: docker, for: "10.128.0.0/9")
 
                 try node.namespace.ip("route delete 10.128.0.0/9 dev vpn")
+                if try docker.version() < ProgramVersion(23) {
+                    try node.namespace.ip("route add 0.0.0.0/1 dev vpn")
+                    try await expectComposeRefused(by: docker, for: "0.0.0.0/1")
+                    try node.namespace.ip("route delete 0.0.0.0/1 dev vpn")
+                }
                 try node.namespace.ip("route add 10.128.0.0/9 dev vpn table 52")
                 _ = try docker.fitNetwork(["--compose"])
                 try docker.stop()

@@ -78,14 +78,16 @@ struct DockerDefaults {
     }
 
     /// Throws if a route covers the subnet. Docker takes no network from such a pool, and dockerd may not even start.
-    /// From 20.10.15 on, it minds only routes with link scope.
+    /// From 20.10.15 on, it minds only routes with link scope. 20.10 also minds a VPN's 0.0.0.0/1, and 28 does not.
     func checkRoutes(over lease: LeaseVariables, docker: ProgramVersion?) throws {
         let mindsAll = docker.map { $0 < ProgramVersion(20, 10, 15) } ?? false
+        let mindsHalfDefault = docker.map { $0 < ProgramVersion(23) } ?? false
         var netlink = try NetlinkSocket()
         let covering = try netlink.routes { route in
             guard let block = route.destination.v4, block.contains(lease.subnet) else { return false }
             // A default route does not count, nor does that of docker0, which leaves the subnet.
-            if block.base.isUnspecified || route.isConnected && block == lease.subnet { return false }
+            if block.prefixLength == 0 || route.isConnected && block == lease.subnet { return false }
+            if block.base.isUnspecified, !mindsHalfDefault { return false }
             return mindsAll || route.scope == Route.linkScope
         }
         guard let route = covering.first else { return }

@@ -14,6 +14,15 @@ private func waitUnreachable(_ node: Node) async throws {
     }
 }
 
+/// For a peer that is still heard, but receives nothing. If it seems distant, as on a busy machine, its datagrams can
+/// keep it suspect for minutes. So it is paused until the verdict.
+private func waitUnreachable(_ node: Node, pausing peer: Node) async throws {
+    let process = try #require(peer.daemon).pid
+    kill(process, SIGSTOP)
+    defer { kill(process, SIGCONT) }
+    try await waitUnreachable(node)
+}
+
 extension Integration {
     /// doctor finds what stops the tunnel to a live peer.
     @Suite(.serialized) struct DoctorPathTests {
@@ -90,7 +99,7 @@ extension Integration {
             let lab = try await Lab.cluster(nodes: 2)
             let (node, peer) = (lab.nodes[0], lab.nodes[1])
             try drop("udp dport 8473", on: peer)
-            try await waitUnreachable(node)
+            try await waitUnreachable(node, pausing: peer)
             try await lab.administrator.fix("gossip-blocked", of: "n2", isAlone: true)
             try peer.stop(SIGKILL)
             try await waitUnreachable(node)
@@ -170,7 +179,7 @@ extension Integration {
                 $0.count == 2 && $0.allSatisfy { $0.liveness == "alive" }
             }
             try lab.nodes[0].namespace.ip("route del default")
-            try await waitUnreachable(lab.nodes[0])
+            try await waitUnreachable(lab.nodes[0], pausing: lab.nodes[1])
             try await lab.administrator.fix("route-missing", of: "n2", isAlone: true) { _, routes in
                 #expect(routes.contains("192.168.50.0/24"))
                 #expect(!routes.contains("default"))

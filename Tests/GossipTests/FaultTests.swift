@@ -34,6 +34,26 @@ import Testing
         #expect(cluster.running.allSatisfy { $0.gossip?.ledger?.table.standingClaim(of: victim) != nil })
     }
 
+    /// Its datagrams prolong the suspicion, until a gap between them is longer than that.
+    @Test(arguments: seeds, [(roundTrip: 1, seconds: 30), (roundTrip: 30, seconds: 3_600)])
+    func `a node that sends but receives nothing is found unreachable`(
+        seed: UInt64, limit: (roundTrip: Int, seconds: Int)
+    ) throws {
+        var cluster = try convergedCluster(nodes: 2, seed: seed)
+        let latency = Duration.milliseconds(limit.roundTrip) / 2
+        cluster.network.latency = latency...latency
+        cluster.run(for: .seconds(60))
+        let deaf = cluster.nodes[1].identity.nodeID
+        cluster.network.isConnected = { _, destination in destination != 1 }
+        let found = cluster.run(for: .seconds(limit.seconds), grain: .seconds(1)) {
+            $0.nodes[0].gossip?.members[deaf]?.liveness == .unreachable
+        }
+        #expect(found, "seed \(seed)")
+        // Its further datagrams do not bring it back.
+        let hasReturned = cluster.run(for: .seconds(120)) { $0.nodes[0].gossip?.isLive(deaf) == true }
+        #expect(!hasReturned, "seed \(seed)")
+    }
+
     @Test(arguments: seeds)
     func `a stopped node is distinguished from a failed one`(seed: UInt64) throws {
         var cluster = try convergedCluster(nodes: 8, seed: seed)

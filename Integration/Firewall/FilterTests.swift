@@ -86,7 +86,10 @@ extension Integration {
             let lab = try Lab(nodes: 2)
             let node = lab.nodes[0]
             try node.namespace.set("net/ipv4/ip_forward", to: "0")
-            try await lab.startCluster { $0.extra = ["--forward-containers", "--ip-masq"] }
+            // No node holds the subnet of the forged source below.
+            try await lab.startCluster {
+                $0.extra = ["--forward-containers", "--ip-masq", "--subnet-max", "10.244.254.0"]
+            }
             let pods = try lab.nodes.map { try $0.addPod() }
             let (neighbour, behind) = (try lab.addHost("neighbour"), try lab.addNamespace("behind"))
             try lab.connectSecondLAN(behind, to: node)

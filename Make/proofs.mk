@@ -85,9 +85,10 @@ busy-machine: busy-machine-deps build
 # Seed 12 has nftables policies, 24 an internal network with IPv6 and a reload like Shorewall's, 6075609 an owner's `-g`
 # above Docker's rules with `ufw route` below them, 118588 a rule against only the containers' own calls, 118728 one
 # against new UDP flows to them, and 3590477 and 3590574 an owner's ACCEPT above Docker's isolation. 10 and 21 have a
-# list of ports, and 7 has peers on both ways. Those that wait for `status` come first.
+# list of ports, and 7 has peers on both ways. In 3580522 doctor's command must spare bridged virtual machines. Those that
+# wait for `status` come first.
 busy-machine-quick: busy-machine-deps build
-	$(BUSY_MACHINE) --seed 3 4 6 7 8 10 12 21 118588 118728 1 2 5 24 6075609 3590477 3590574 --jobs 8
+	$(BUSY_MACHINE) --seed 3 4 6 7 8 10 12 21 118588 118728 3580522 1 2 5 24 6075609 3590477 3590574 --jobs 8
 
 # Plays the lives of FLEETS fleets, drawn from the seeds from SEED on, or the files in STORY. Some machines begin with the
 # last release. A failure leaves its story in .build/logs/chaos.

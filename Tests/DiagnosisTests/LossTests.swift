@@ -130,6 +130,33 @@ import Testing
         }
     }
 
+    @Test(arguments: [false, true])
+    func `a fix opens nothing between the virtual machines on a bridged uplink`(isBridge: Bool) throws {
+        var facts = Facts()
+        facts.network = try IPv4Block(parsing: "10.244.0.0/16")
+        facts.ownSubnet = try IPv4Block(parsing: "10.244.1.0/24")
+        facts.underlay = .init(name: "up0", mtu: 1_500)
+        facts.underlayIsBridge = isBridge
+        facts.tunnels = ["flannel.1", nil].map {
+            .init(
+                kind: "auto", title: "auto", device: $0, port: nil, mtu: 1_450, overhead: 0, encrypted: false, steps: []
+            )
+        }
+        func fix(in chain: String) throws -> String {
+            facts.drops = [.init(traffic: .toContainers, chain: chain, output: "cni0")]
+            return try #require(Diagnosis.findings(of: facts).first { $0.id == "forward-drop" }).fix
+        }
+        // The whole network stays right if the machine's subnet changes.
+        let (all, own) = ("10.244.0.0/16", isBridge ? "10.244.1.0/24" : "10.244.0.0/16")
+        let iptables = try fix(in: "ip filter FORWARD")
+        #expect(iptables.contains("-s \(all) -d \(own) -i up0") && iptables.contains("-s \(own) -d \(all) -o up0"))
+        #expect(iptables.contains("-s \(all) -d \(all) -i flannel.1"))
+        // These rules name no interface.
+        #expect(try fix(in: "inet mine postrouting").contains("saddr \(all) ip daddr \(all)") == !isBridge)
+        let firewalld = try fix(in: "inet firewalld filter_FORWARD")
+        #expect(firewalld.contains("address=\(all) destination address=\(all)") == !isBridge)
+    }
+
     @Test(arguments: [(949, 1_000, false), (950, 1_000, true), (1_001, 1_000, true), (5, 0, false)])
     func `the table of connections is full from 95 percent on`(count: Int, limit: Int, isFull: Bool) {
         var facts = Facts()

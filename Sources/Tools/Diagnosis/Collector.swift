@@ -256,6 +256,7 @@ package struct Collector {
         let tunnels = links.filter { $0.kind == "vxlan" }
         let pairs = Set(links.filter { $0.kind == "veth" }.map(\.index))
         facts.devicesFound = links.filter { own.contains($0.name) }.map { .init(name: $0.name, mtu: $0.mtu) }
+        facts.underlayIsBridge = links.contains { $0.name == facts.underlay?.name && $0.kind == "bridge" }
         let rival = tunnels.first { link in
             !own.contains(link.name) && link.vxlan?.vni == vni && facts.tunnels.contains { $0.port == link.vxlan?.port }
         }

@@ -239,6 +239,7 @@ package struct Facts: Sendable {
     /// Their devices as they are.
     var devicesFound: [Device] = []
     var underlay: Device?
+    var underlayIsBridge = false
     /// The underlay's address as it should be.
     var underlayAddress: AnyIPAddress?
     var underlayPrefixLength: Int?

@@ -143,15 +143,26 @@ struct FirewallDrop: Equatable {
         let knowsInterfaces = ["ip", "ip6", "inet"].contains(family) && name.lowercased() != "postrouting"
         let devices = facts.tunnels.map { $0.device ?? underlay }
         let ways = knowsInterfaces && !devices.isEmpty ? devices + untestedClientDevice(facts) : [nil]
-        return (isIPv6 ? [network] : facts.openNetworks(within: network)).flatMap { own in
-            if traffic == .toContainers {
-                return ways.map { Match(sources: [network], destinations: [own], input: $0) }
+        if traffic == .fromContainers, knowsInterfaces, output == nil {
+            return localBlocks(facts, within: network).map {
+                Match(sources: [$0], destinations: [network], input: underlay, excludesInput: true)
             }
-            if knowsInterfaces, output == nil {
-                return [Match(sources: [own], destinations: [network], input: underlay, excludesInput: true)]
-            }
-            return ways.map { Match(sources: [own], destinations: [network], output: $0) }
         }
+        let subnet = (isIPv6 ? facts.ipv6?.subnet.description : facts.ownSubnet?.description) ?? network
+        return ways.flatMap { way in
+            // With br_netfilter, such a rule also meets the packets of bridged virtual machines. Their pods may use the
+            // same network.
+            let meetsBridged = facts.underlayIsBridge && (way == underlay || way == nil || isFirewalld)
+            return localBlocks(facts, within: meetsBridged ? subnet : network).map { own in
+                traffic == .toContainers
+                    ? Match(sources: [network], destinations: [own], input: way)
+                    : Match(sources: [own], destinations: [network], output: way)
+            }
+        }
+    }
+
+    private func localBlocks(_ facts: Facts, within block: String) -> [String] {
+        isIPv6 ? [block] : facts.openNetworks(within: block)
     }
 
     /// Names all members: once a rule of iptables admits chosen hosts to a port, feltd opens it only to known members.

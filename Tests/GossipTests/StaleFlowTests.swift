@@ -40,6 +40,11 @@ import Testing
         cluster.nodes[shop].gossip?.movedPorts.values.sorted() ?? []
     }
 
+    /// Where the shop sends a peer's packets. Nil if they are relayed.
+    private func endpoint(of peer: Int, in cluster: SimulatedCluster) -> Endpoint? {
+        cluster.nodes[shop].gossip?.path(to: cluster.nodes[peer].identity.nodeID, at: cluster.now)?.path.endpoint
+    }
+
     /// A site whose flow to the seed has just moved.
     private func movedSite() throws -> SimulatedCluster {
         var cluster = try sites()
@@ -89,6 +94,50 @@ import Testing
             from: cluster.nodes[shop].endpoint, to: cluster.nodes[0].endpoint, at: cluster.now)
         let hasMoved = cluster.run(for: .seconds(60), grain: .seconds(1)) { !movedPorts($0).isEmpty }
         #expect(hasMoved)
+        cluster.run(for: .seconds(400))
+        #expect(movedPorts(cluster) == [])
+        #expect(cluster.pathFaults == [])
+    }
+
+    /// Nodes 2 and 3 are behind a router that admits any source. The shop's is symmetric, so only the shop can call.
+    private func siteWithTwoMachines() throws -> SimulatedCluster {
+        var cluster = SimulatedCluster(seed: 1, settings: try testSettings("10.244.0.0/16"))
+        cluster.addNode()
+        cluster.addSite([cluster.addNode()], behind: .symmetric)
+        cluster.addSite([cluster.addNode(), cluster.addNode()], behind: .open, firstHost: 20)
+        cluster.routers[0].lifetime = .seconds(120)
+        for index in cluster.nodes.indices { cluster.start(index, seeds: index == 0 ? [] : [0]) }
+        cluster.run(for: .seconds(60))
+        try #require(cluster.pathFaults == [])
+        return cluster
+    }
+
+    /// Nodes 2 and 3 are off until their router has forgotten them. The first to return gets the other one's port.
+    private func swapPorts(_ cluster: inout SimulatedCluster, endpoints: [Endpoint]) {
+        for index in [2, 3] { cluster.kill(index, power: true) }
+        cluster.run(for: .seconds(40))
+        for index in endpoints[0] < endpoints[1] ? [3, 2] : [2, 3] {
+            cluster.start(index, seeds: [0])
+            cluster.run(for: .seconds(1))
+        }
+    }
+
+    @Test(arguments: [true, false])
+    func `two peers that have swapped ports are reached directly again`(hasStaleEntries: Bool) throws {
+        var cluster = try siteWithTwoMachines()
+        let before = try [2, 3].map { try #require(endpoint(of: $0, in: cluster)) }
+        if hasStaleEntries {
+            for endpoint in before {
+                cluster.routers[0].addStaleFlow(from: cluster.nodes[shop].endpoint, to: endpoint, at: cluster.now)
+            }
+        }
+        swapPorts(&cluster, endpoints: before)
+        let hasMoved = cluster.run(for: .seconds(90), grain: .seconds(1)) { !movedPorts($0).isEmpty }
+        #expect(hasMoved == hasStaleEntries)
+        cluster.run(for: .seconds(60))
+        #expect([3, 2].map { endpoint(of: $0, in: cluster) } == before)
+        #expect(cluster.deliversAll)
+
         cluster.run(for: .seconds(400))
         #expect(movedPorts(cluster) == [])
         #expect(cluster.pathFaults == [])

@@ -158,7 +158,7 @@ package struct PathTable: Sendable {
             if let node = keepalives.sender(of: beacon) { heardBeacon(of: node, at: source, now) }
         case .acknowledged(let sequence, let node, let source): acknowledged(sequence, by: node, from: source, now)
         case .answeredAtSparePort(let port, let node, let endpoint):
-            guard endpointForSparePort(of: node) == endpoint else { break }
+            guard endpointsForSparePort(of: node).contains(endpoint) else { break }
             effects += ports.noteAnswer(atSparePort: port, by: node, from: endpoint, now)
         case .answered(let endpoint, let number, let node): answered(endpoint, number: number, by: node, now)
         case .message(let message, let node, let source, let isSeed):
@@ -827,7 +827,10 @@ package struct PathTable: Sendable {
         let policy = peer.policy
         if !peer.works, policy.isOnDemand { effects.append(.failed(node)) }
         findings[node]?.source = nil
-        if mayHaveStaleEntry(node, peer), reconnection.spendPingAfterSearch(at: now) { tryOtherPorts(for: node) }
+        let endpoints = endpointsToRetry(node, peer)
+        if !endpoints.isEmpty, reconnection.spendPingAfterSearch(at: now) {
+            for endpoint in endpoints { effects += ports.tryOtherPorts(node, at: endpoint) }
+        }
         // In a large cluster, all searches together send a few datagrams a second.
         let share = Duration.seconds(searches.count * (peer.worksDirectly ? 2 : 6))
         var longest = max(share, peer.works ? policy.searchPause.working : policy.searchPause.lost)
@@ -1043,20 +1046,20 @@ package struct PathTable: Sendable {
         let lost = lostPeers.shuffled(using: &random)
         let calls = reconnection.advance(among: lost, isMetered: surroundings.contact != nil, now, using: &random)
         for node in calls.probes { reprobe(node, now) }
-        for node in calls.sparePings { tryOtherPorts(for: node) }
+        for node in calls.sparePings {
+            if let endpoint = endpointsForSparePort(of: node).first {
+                effects += ports.tryOtherPorts(node, at: endpoint)
+            }
+        }
     }
 
-    /// Whether a new flow might reach a peer to which the searches find no direct path.
-    private func mayHaveStaleEntry(_ node: NodeID, _ peer: PathTableRow) -> Bool {
-        guard surroundings.isBehindNAT, !peer.worksDirectly, !hasMeteredEnd(peer),
-            isPublic(peer) || peer.lastDirect != nil, let endpoint = endpointForSparePort(of: node)
-        else { return false }
+    /// Where a new flow might reach a peer to which the searches find no direct path.
+    private func endpointsToRetry(_ node: NodeID, _ peer: PathTableRow) -> [Endpoint] {
+        guard surroundings.isBehindNAT, !peer.worksDirectly, !hasMeteredEnd(peer) else { return [] }
         // Two peers behind one router may share the endpoint. Moving the flow would cut off the peer that answers there.
-        return !relays.reached.contains { peers[$0]?.path == .direct(endpoint) }
-    }
-
-    private mutating func tryOtherPorts(for node: NodeID) {
-        if let endpoint = endpointForSparePort(of: node) { effects += ports.tryOtherPorts(node, at: endpoint) }
+        return endpointsForSparePort(of: node).filter { endpoint in
+            !relays.reached.contains { peers[$0]?.path == .direct(endpoint) }
+        }
     }
 
     /// The peers that are worth a call. A metered peer never is, and a metered node calls only public ones.
@@ -1069,7 +1072,7 @@ package struct PathTable: Sendable {
             guard peer.published.contact == nil, isPublic(peer) || peer.lastDirect != nil else { return nil }
             let isMetered = surroundings.contact != nil
             let wantsProbe = isCutOff && !peer.works && !isMetered
-            let mayHaveStaleFlow = lacksPublicPeer && !carriesPackets(peer) && endpointForSparePort(of: node) != nil
+            let mayHaveStaleFlow = lacksPublicPeer && !carriesPackets(peer) && !endpointsForSparePort(of: node).isEmpty
             let wantsSparePort = mayHaveStaleFlow && (isPublic(peer) || !isMetered)
             guard wantsProbe || wantsSparePort else { return nil }
             return Reconnection.LostPeer(
@@ -1082,22 +1085,25 @@ package struct PathTable: Sendable {
         return peer.lastDirect.map { isOnLAN(.direct($0), to: peer) } == true ? .neighbour : .distant
     }
 
-    /// Where a new flow may reach the peer. Nil for IPv6, which routers do not translate.
-    private func endpointForSparePort(of node: NodeID) -> Endpoint? {
-        guard let peer = peers[node], let last = directEndpoint(of: node), last.address.family == .v4 else {
-            return nil
-        }
+    /// Where a new flow may reach the peer, its known endpoint first. None for IPv6, which routers do not translate.
+    private func endpointsForSparePort(of node: NodeID) -> [Endpoint] {
+        guard let peer = peers[node], let last = directEndpoint(of: node), last.address.family == .v4 else { return [] }
         // Prefers a forwarded port to one that the peer's router has opened for an earlier flow.
         let forwarded = peer.published.isBehindNAT ? surroundings.seeds.sorted() : peer.published.endpoints
-        return forwarded.contains(last) ? last : forwarded.first { $0.address == last.address } ?? last
+        let known = forwarded.contains(last) ? last : forwarded.first { $0.address == last.address } ?? last
+        // The peer's router may have given it another port since.
+        let reported = findings[node]?.reported.first { $0.address.family == .v4 }
+        guard let reported, reported != known, !peer.worksDirectly else { return [known] }
+        return [known, reported]
     }
 
     /// Two machines of one site may have been at the same endpoint. The one that answers counts.
     private var ownersOfMovedEndpoints: [Endpoint: NodeID] {
         var owners: [Endpoint: NodeID] = [:]
         for node in ports.moved.isEmpty ? [] : peers.all.keys.sorted() {
-            guard let endpoint = endpointForSparePort(of: node), ports.moved[endpoint] != nil else { continue }
-            if owners[endpoint] == nil || peers[node]?.worksDirectly == true { owners[endpoint] = node }
+            for endpoint in endpointsForSparePort(of: node) where ports.moved[endpoint] != nil {
+                if owners[endpoint] == nil || peers[node]?.worksDirectly == true { owners[endpoint] = node }
+            }
         }
         return owners
     }

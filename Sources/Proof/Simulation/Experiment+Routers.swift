@@ -28,7 +28,8 @@ extension Experiment {
             pass(.seconds([1, 5, 40, 80, 200].randomElement(using: &random) ?? 1))
         }
         cluster.network.mend()
-        let hasStaleEntries = cluster.routers.contains(where: \.lacksNAT)
+        let hasMovedFlows = cluster.nodes.contains { !$0.disk.movedPorts.isEmpty }
+        let hasStaleEntries = hasMovedFlows || cluster.routers.contains(where: \.lacksNAT)
         for router in cluster.routers.indices {
             cluster.routers[router].hasUplink = true
             cluster.routers[router].lacksNAT = false

@@ -56,6 +56,7 @@ GOSSIP = [
     ("cpu", 1000, Figure("idle: CPU time of an agent, ms a minute")),
     ("bytes", 1, Figure("idle: bytes a second of an agent")),
     ("anonymous", 1, Figure("anonymous memory of an agent, MiB")),
+    ("stalls", 1, Figure("the cluster stalled (1) or not (0)")),
 ]
 
 
@@ -99,7 +100,8 @@ def joins(build: Build) -> dict[str, Round]:
 
 
 def gossip(build: Build, nodes: int) -> dict[str, Round]:
-    """serf takes its turn after the new build."""
+    """serf takes its turn after the new build. If serf stalls, the step's time is infinite and its later figures are
+    missing from the round. If Felt stalls, the script fails."""
     options = f"--nodes {nodes} --rounds 1 --changes 10 --kills 0 --cut 0 --quiet 0 --busy 0 --idle 5"
     report = run_benchmark("gossip/bench.py", build, options + ("" if build.name == NEW else " --alone"))
     samples = report["sizes"][str(nodes)]["samples"]

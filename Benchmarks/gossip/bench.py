@@ -1,6 +1,9 @@
 #!/usr/bin/env python3
 """Compares felt with serf: real agents of both in the same network namespaces, in alternating rounds of one run. Prints
-a table for each number of nodes and writes all samples as JSON. Needs root, iproute2, nftables and serf."""
+a table for each number of nodes and writes all samples as JSON. Needs root, iproute2, nftables and serf.
+
+A cluster stalls if an agent exits, or if the agents do not come together within two minutes. The benchmark then stops
+that cluster, counts the stall in the table, and goes on. It exits with 1 at the end if felt has stalled."""
 
 import argparse
 import json
@@ -12,10 +15,12 @@ import subprocess
 import sys
 import tempfile
 import time
+from contextlib import ExitStack
+from typing import Any
 
 import measures
 from feltlab import processes
-from cluster import Cluster
+from cluster import Cluster, Stalled
 from streams import Felt
 from feltlab.network import Network
 from observer import hear_at_once
@@ -57,7 +62,7 @@ def progress(text):
 
 def alone(network, system, results, options, rng):
     """Plays a round of one system: start, changes, deaths, idle time."""
-    with Cluster(network, system) as cluster:
+    with measures.counting_stalls(results), Cluster(network, system) as cluster:
         measures.started_at_once(cluster, results)
         progress(f"  {system.name} joined: {results['join'][-1]}")
         measures.changes(cluster, results, options.changes, rng)
@@ -76,27 +81,40 @@ def alone(network, system, results, options, rng):
             event.node not in killed and event.subject not in names for event in later))
 
 
+def formed_cluster(network: Network, system: Any) -> Cluster:
+    """Starts a system on all nodes, and waits until each sees all others. Stops it again if that fails."""
+    with ExitStack() as cleanup:
+        cluster = cleanup.enter_context(Cluster(network, system))
+        cluster.start(network.nodes)
+        if cluster.wait_for_all_alive(measures.PATIENCE) is None:
+            raise Stalled(f"{system.name} did not come together in time: {cluster.missing()}")
+        cleanup.pop_all()
+    return cluster
+
+
 def together(network, systems, all_results, options, is_last):
     """Runs both systems at once where measuring them one by one would take twice as long: with the same partition and
-    the same load."""
-    clusters = []
+    the same load. Leaves out a system whose start stalls."""
+    clusters, their_results = [], []
     try:
-        for system in systems:
-            clusters.append(Cluster(network, system))
-            clusters[-1].start(network.nodes)
-            if clusters[-1].wait_for_all_alive(measures.PATIENCE) is None:
-                raise RuntimeError(f"{system.name} does not come together")
+        for system, results in zip(systems, all_results):
+            with measures.counting_stalls(results):
+                clusters.append(formed_cluster(network, system))
+                their_results.append(results)
+        if not clusters:
+            return
         if options.cut:
-            measures.healing(clusters, all_results, network, options.cut)
-            progress("  healed: " + ", ".join(f"{s.name} {r['healed'][-1]}" for s, r in zip(systems, all_results)))
+            measures.healing(clusters, their_results, network, options.cut)
+            progress("  healed: " + ", ".join(
+                f"{c.system.name} {r['healed'][-1]}" for c, r in zip(clusters, their_results)))
         if is_last and options.quiet:
             for cluster in clusters:
                 cluster.observer.spend(5)
-            measures.false_failures(clusters, all_results, options.quiet, "quiet")
+            measures.false_failures(clusters, their_results, options.quiet, "quiet")
         if is_last and options.busy:
             loops = [subprocess.Popen(["sh", "-c", "while :; do :; done"]) for _ in os.sched_getaffinity(0)]
             try:
-                measures.false_failures(clusters, all_results, options.busy, "busy")
+                measures.false_failures(clusters, their_results, options.busy, "busy")
             finally:
                 processes.stop(loops)
     finally:
@@ -149,6 +167,8 @@ def main():
             progress(f"the logs are in {folder}")
         else:
             shutil.rmtree(folder, ignore_errors=True)
+    if any(any(size["samples"]["felt"]["stalls"]) for size in report["sizes"].values()):
+        sys.exit(f"bench: {options.feltd} has stalled, see above; --keep keeps its logs")
 
 
 if __name__ == "__main__":

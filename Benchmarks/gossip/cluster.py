@@ -6,6 +6,10 @@ from feltlab import processes
 from observer import Observer
 
 
+class Stalled(RuntimeError):
+    """The agents did not reach the state that the rest of the round needs."""
+
+
 class Cluster:
     def __init__(self, network, system):
         self.network = network
@@ -40,7 +44,7 @@ class Cluster:
     def listen_to_the_unheard(self):
         for node in sorted(self.unheard):
             if self.running[node].poll() is not None:
-                raise RuntimeError(f"{self.system.name} on n{node} has ended; see {self.system.folder}/n{node}.log")
+                raise Stalled(f"{self.system.name} on n{node} has ended; see {self.system.folder}/n{node}.log")
             try:
                 streams = self.system.streams(node)
             except (OSError, RuntimeError):
@@ -59,7 +63,9 @@ class Cluster:
         """A readable list of the nodes that do not see others alive."""
         everybody = {f"n{node}" for node in self.running}
         gaps = {f"n{node}": sorted(everybody - view.alive - {f"n{node}"}) for node, view in self.observer.views.items()}
-        return "; ".join(f"{node} misses {', '.join(others)}" for node, others in gaps.items() if others) or "nobody"
+        lines = [f"n{node} does not answer" for node in sorted(self.unheard)]
+        lines += [f"{node} misses {', '.join(others)}" for node, others in gaps.items() if others]
+        return "; ".join(lines) or "every node sees all others"
 
     def wait_for_all_alive(self, limit, rest=0):
         """Waits until every node sees every other alive. Returns when the last one did."""

@@ -2,25 +2,41 @@
 
 import sys
 import time
+from collections.abc import Iterator
+from contextlib import contextmanager
 
+from cluster import Cluster, Stalled
 from feltlab import processes
+from results import Results
 
 PATIENCE = 120
+
+
+@contextmanager
+def counting_stalls(results: Results) -> Iterator[None]:
+    """Ends the block early if the cluster stalls. Prints the reason, and records whether it did."""
+    try:
+        yield
+    except Stalled as stall:
+        print(f"stalled: {stall}", file=sys.stderr, flush=True)
+        results.add("stalls", 1)
+    else:
+        results.add("stalls", 0)
+
+
+def record_or_stall(cluster: Cluster, results: Results, key: str, cause: float, effect: float | None) -> None:
+    """Records the time until an event that later steps need. Raises Stalled if the event did not happen."""
+    results.add(key, since(cause, effect))
+    if effect is None:
+        raise Stalled(f"{cluster.system.name} did not finish '{key}' in time: {cluster.missing()}")
 
 
 def started_at_once(cluster, results):
     """Starts all agents at the same moment and waits until every node knows every other."""
     opened = cluster.start(cluster.network.nodes)
-    results.add("join", since(opened, alive_everywhere(cluster, rest=0.01)))
+    record_or_stall(cluster, results, "join", opened, cluster.wait_for_all_alive(PATIENCE, rest=0.01))
     if cluster.system.name == "felt":
-        results.add("leases", since(opened, cluster.wait_for_all_leases(PATIENCE)))
-
-
-def alive_everywhere(cluster, rest=0):
-    moment = cluster.wait_for_all_alive(PATIENCE, rest)
-    if moment is None:
-        print(f"{cluster.system.name} is not together after {PATIENCE} s: {cluster.missing()}", file=sys.stderr)
-    return moment
+        record_or_stall(cluster, results, "leases", opened, cluster.wait_for_all_leases(PATIENCE))
 
 
 def since(cause, effect):
@@ -81,7 +97,7 @@ def kills(cluster, results, count, rng):
                       and event.kind in ("suspect", "failed") and event.subject == name]
         results.add("suspected", min(suspicions) - killed if suspicions else None)
         opened = cluster.start([node])
-        results.add("rejoin", since(opened, alive_everywhere(cluster)))
+        record_or_stall(cluster, results, "rejoin", opened, cluster.wait_for_all_alive(PATIENCE))
     return killed_nodes
 
 

@@ -51,6 +51,7 @@ ROWS = [
     Row("  and suspicions", "", 1, "quietSuspicions", "quietSuspicions", sum, None),
     Row("false failures while all cores are busy", "", 1, "busyFailures", "busyFailures", sum, None),
     Row("  and suspicions", "", 1, "busySuspicions", "busySuspicions", sum, None),
+    Row("clusters that stalled, and lack their later samples", "", 1, "stalls", "stalls", sum, None),
 ]
 
 

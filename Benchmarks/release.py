@@ -49,6 +49,8 @@ Samples = dict[Figure, dict[str, list[float]]]
 # The key in the samples of gossip/bench.py, the factor to the title's unit, and the figure.
 GOSSIP = [
     ("join", 1, Figure("mass start: all know all, s")),
+    ("newcomer", 1, Figure("a new machine joins: all know all, s")),
+    ("reboot", 1, Figure("a reboot: all know all, and Felt's routes are back, s")),
     ("changeAll", 1000, Figure("a change: known on all, ms")),
     ("changeCPU", 1000, Figure("a change: CPU time of all agents, ms")),
     ("roundSuspicions", 1, Figure("false suspicions")),

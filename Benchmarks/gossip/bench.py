@@ -27,6 +27,8 @@ from observer import hear_at_once
 from results import Results, compare, table
 
 SEEDS = 3
+# A machine's number is the last byte of its address.
+MAX_MACHINES = 255
 
 
 def arguments():
@@ -38,6 +40,8 @@ def arguments():
     parser.add_argument("--rounds", type=int, default=3)
     parser.add_argument("--changes", type=int, default=15, help="of each kind, a round")
     parser.add_argument("--kills", type=int, default=4, help="a round")
+    parser.add_argument("--reboots", type=int, default=3, help="restarts on an empty kernel, a round")
+    parser.add_argument("--joins", type=int, default=5, help="new machines, a round")
     parser.add_argument("--cut", type=float, default=60, help="seconds of partition; 0 leaves it out")
     parser.add_argument("--idle", type=float, default=30, help="seconds, a round")
     parser.add_argument("--quiet", type=float, default=60, help="seconds of looking for false failures at the largest size")
@@ -45,7 +49,10 @@ def arguments():
     parser.add_argument("--seed", type=int, default=int(time.time()) % 100_000)
     parser.add_argument("--json", help="file for the figures and all samples")
     parser.add_argument("--keep", action="store_true", help="keep the agents' logs")
-    return parser.parse_args()
+    options = parser.parse_args()
+    if max(options.nodes) + options.joins > MAX_MACHINES:
+        parser.error(f"--nodes and --joins do not fit the test network; give at most {MAX_MACHINES} in all")
+    return options
 
 
 def kinds(options):
@@ -61,7 +68,7 @@ def progress(text):
 
 
 def alone(network, system, results, options, rng):
-    """Plays a round of one system: start, changes, deaths, idle time."""
+    """Plays a round of one system: start, changes, deaths, idle time, reboots, joins."""
     with measures.counting_stalls(results), Cluster(network, system) as cluster:
         measures.started_at_once(cluster, results)
         progress(f"  {system.name} joined: {results['join'][-1]}")
@@ -79,6 +86,9 @@ def alone(network, system, results, options, rng):
             event.time < first_kill or not killed for event in cluster.events_since(0, "suspect")))
         results.add("roundFailures", starting + sum(
             event.node not in killed and event.subject not in names for event in later))
+        for _ in range(options.reboots):
+            measures.reboot(cluster, results, rng)
+        measures.joins(cluster, results, options.joins, rng)
 
 
 def formed_cluster(network: Network, system: Any) -> Cluster:

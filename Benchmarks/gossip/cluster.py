@@ -67,11 +67,13 @@ class Cluster:
         lines += [f"{node} misses {', '.join(others)}" for node, others in gaps.items() if others]
         return "; ".join(lines) or "every node sees all others"
 
+    def are_all_alive(self) -> bool:
+        views, others = self.observer.views, len(self.running) - 1
+        return len(views) == others + 1 and all(len(v.alive) >= others for v in views.values())
+
     def wait_for_all_alive(self, limit, rest=0):
         """Waits until every node sees every other alive. Returns when the last one did."""
-        views, others = self.observer.views, len(self.running) - 1
-        return self.wait(
-            lambda: len(views) == others + 1 and all(len(v.alive) >= others for v in views.values()), limit, rest)
+        return self.wait(self.are_all_alive, limit, rest)
 
     def wait_for_all_leases(self, limit):
         """Waits until every node knows a confirmed lease of every other."""

@@ -4,7 +4,9 @@ import sys
 import time
 from collections.abc import Iterator
 from contextlib import contextmanager
+from random import Random
 
+import machines
 from cluster import Cluster, Stalled
 from feltlab import processes
 from results import Results
@@ -99,6 +101,46 @@ def kills(cluster, results, count, rng):
         opened = cluster.start([node])
         record_or_stall(cluster, results, "rejoin", opened, cluster.wait_for_all_alive(PATIENCE))
     return killed_nodes
+
+
+def reboot(cluster: Cluster, results: Results, rng: Random) -> None:
+    """Kills an agent with SIGKILL, gives its machine an empty kernel, and starts the agent again once all others have
+    declared it failed. The time runs from that start until it reports all others alive, all others report it alive,
+    and, for felt, its kernel has announced a route to the subnet of every other node.
+
+    Both systems start with the same command as before. felt keeps its state directory. serf has no state on disk and
+    programs no routes: it joins through the seeds. The program stays in the page cache, and the boot ID is the same."""
+    network, system, views = cluster.network, cluster.system, cluster.observer.views
+    cluster.observer.spend(rng.uniform(1, 2))
+    node = rng.choice(network.nodes)
+    cluster.kill(node)
+    machines.boot(network, node)
+    if cluster.wait(lambda: all(f"n{node}" in view.failed for view in views.values()), system.failure_limit) is None:
+        raise Stalled(f"{system.name} did not declare n{node} failed in time")
+    subnets = set()
+    if system.name == "felt":
+        system.remove_runtime_files(node)
+        subnets = {system.subnet(peer) for peer in cluster.running}
+        cluster.observer.add(machines.Routes(network, node))
+    opened = cluster.start([node])
+    back = cluster.wait(lambda: cluster.are_all_alive() and subnets <= views[node].routes, PATIENCE)
+    record_or_stall(cluster, results, "reboot", opened, back)
+    if system.name == "felt" and cluster.wait_for_all_leases(PATIENCE) is None:
+        raise Stalled(f"felt did not confirm all leases in time after the reboot of n{node}")
+
+
+def joins(cluster: Cluster, results: Results, count: int, rng: Random) -> None:
+    """Starts agents one by one on machines that the cluster has never seen: each has a new name and address, an empty
+    kernel and no state. The time runs from an agent's start until it reports all others alive and all others report it
+    alive. For felt, a second time runs until every node also knows a confirmed lease of every other.
+
+    The newcomers stay, so the cluster grows by one with each sample."""
+    for node in machines.boot_spares(cluster.network, count):
+        cluster.observer.spend(rng.uniform(1, 2))
+        opened = cluster.start([node])
+        record_or_stall(cluster, results, "newcomer", opened, cluster.wait_for_all_alive(PATIENCE))
+        if cluster.system.name == "felt":
+            record_or_stall(cluster, results, "newcomerLease", opened, cluster.wait_for_all_leases(PATIENCE))
 
 
 def idle(cluster, results, seconds):

@@ -5,7 +5,8 @@ import selectors
 import time
 from collections import namedtuple
 
-# kind: alive, suspect, failed, left, lease, unlease, change. subject: a node's name, or the change's token.
+# kind: alive, suspect, failed, left, lease, unlease, change, route, unroute.
+# subject: a node's name, the change's token, or the route's destination.
 Event = namedtuple("Event", "time node kind subject")
 
 
@@ -22,6 +23,7 @@ class View:
         self.alive = set()
         self.failed = set()
         self.leases = set()
+        self.routes = set()
 
     def take(self, kind, subject):
         if kind in ("alive", "failed", "left"):
@@ -31,6 +33,10 @@ class View:
             self.leases.add(subject)
         elif kind == "unlease":
             self.leases.discard(subject)
+        elif kind == "route":
+            self.routes.add(subject)
+        elif kind == "unroute":
+            self.routes.discard(subject)
 
 
 class Observer:

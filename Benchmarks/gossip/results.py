@@ -23,6 +23,9 @@ Row = namedtuple("Row", "title unit factor felt serf gather reach")
 ROWS = [
     Row("all started at once: all know all, median", "s", 1, "join", "join", median, 1 / 2),
     Row("  and every lease confirmed everywhere", "s", 1, "leases", None, median, None),
+    Row("a new machine joins: all know all, median", "s", 1, "newcomer", "newcomer", median, None),
+    Row("  and its lease confirmed everywhere", "s", 1, "newcomerLease", None, median, None),
+    Row("a reboot: all know all, and felt's routes are back, median", "s", 1, "reboot", "reboot", median, None),
     Row("a change: known on all, median (serf: user event)", "ms", 1000, "changeAll", "changeAll", median, 1 / 20),
     Row("  known on all, p99", "ms", 1000, "changeAll", "changeAll", percentile99, None),
     Row("  known on a node, median", "ms", 1000, "changeNode", "changeNode", median, None),

@@ -1,7 +1,10 @@
 """feltd's event streams for the benchmark."""
 
+import ipaddress
 import json
+import shutil
 import time
+from pathlib import Path
 
 from feltlab import felt
 
@@ -24,6 +27,17 @@ class Felt(felt.Felt):
         except OSError:
             watch.close()
             raise
+
+    def subnet(self, node: int) -> str:
+        """The node's subnet, from the file that it writes for container runtimes."""
+        lines = Path(f"{self.folder}/n{node}/subnet.env").read_text().splitlines()
+        settings = dict(line.split("=", 1) for line in lines)
+        return str(ipaddress.ip_interface(settings["FLANNEL_SUBNET"]).network)
+
+    def remove_runtime_files(self, node: int) -> None:
+        """Removes the files that the packaged service keeps in /run, which a reboot empties."""
+        shutil.rmtree(f"{self.folder}/n{node}/run")
+        Path(f"{self.folder}/n{node}/subnet.env").unlink()
 
     def changes(self):
         return {"change": self.change}

@@ -57,6 +57,7 @@ GOSSIP = [
     ("roundFailures", 1, Figure("false failures")),
     ("cpu", 1000, Figure("idle: CPU time of an agent, ms a minute")),
     ("bytes", 1, Figure("idle: bytes a second of an agent")),
+    ("rss", 1, Figure("resident memory of an agent, MiB")),
     ("anonymous", 1, Figure("anonymous memory of an agent, MiB")),
     ("stalls", 1, Figure("the cluster stalled (1) or not (0)")),
 ]

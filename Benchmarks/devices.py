@@ -7,7 +7,7 @@ from pathlib import Path
 from comparison import MEASURED, compare
 from feltlab.felt import Felt
 from feltlab.namespaces import ip
-from packets import Pair
+from pair import Pair
 
 
 def add_device(pair: Pair, felt: Felt) -> None:

@@ -16,9 +16,12 @@ import tempfile
 from collections import defaultdict
 from collections.abc import Callable
 from dataclasses import dataclass
+from operator import truediv
 from pathlib import Path
 from statistics import median
 from typing import Any
+
+from turns import paired
 
 HERE = Path(__file__).resolve().parent
 MARGIN = 1.1
@@ -81,14 +84,15 @@ def run_benchmark(script: str, build: Build, options: str, *more: str) -> Any:
 
 
 def packets(build: Build, former: Build) -> dict[str, Round]:
-    """Both builds run in one process and alternate within seconds, because the machine's speed drifts."""
+    """Both builds run in one process and alternate within milliseconds, because the machine's speed drifts."""
     figures: dict[str, Round] = {build.name: {}, former.name: {}}
-    options = "--rounds 5 --only ^(Felt|former),.(vxlan|host-gw)$"
-    for setup, samples in run_benchmark("packets.py", build, options, "--former", str(former.feltd)).items():
-        program, backend = setup.split(", ")
-        name = build.name if program == "Felt" else former.name
-        for unit, column in zip(("round trips/s", "connections/s", "Gbit/s"), zip(*samples, strict=True), strict=True):
-            figures[name][Figure(f"{backend}: {unit}", is_rate=True)] = median(column)
+    options = "--labs 2 --only ^(Felt|former),.(vxlan|host-gw)$"
+    costs = run_benchmark("packets.py", build, options, "--former", str(former.feltd))
+    for name, program in ((build.name, "Felt"), (former.name, "former")):
+        for backend in ("vxlan", "host-gw"):
+            ratios = paired(truediv, costs[f"reference, {backend}"], costs[f"{program}, {backend}"])
+            for unit, value in zip(("round trips", "connections", "throughput"), ratios, strict=True):
+                figures[name][Figure(f"{backend}: {unit}, relative to flannel", is_rate=True)] = value
     return figures
 
 

@@ -10,7 +10,7 @@ from comparison import MEASURED, compare
 from feltlab.commands import run, try_run
 from feltlab.felt import Felt
 from feltlab.namespaces import enter
-from packets import Pair
+from pair import Pair
 
 
 def restrict(pair: Pair, felt: Felt, count: int) -> None:

@@ -2,13 +2,16 @@
 
 .PHONY: bench-dataplane bench-join bench-release bench-names bench-uplink bench-gossip bench-gossip-scale idle-writes
 
-# Runs in its own network namespaces for about five minutes. Prints the results and writes them as JSON.
-BENCH_PACKAGES = iperf3 iptables conntrack wireguard-tools systemd dnsmasq-base
+# Runs in its own network namespaces for about twenty minutes. Prints the results and writes them as JSON.
+BENCH_PACKAGES = gcc libc6-dev iptables wireguard-tools systemd dnsmasq-base
 bench-dataplane: build
 	@{ $(call INSTALLED,$(BENCH_PACKAGES)); } || apt-get install -y -qq --no-install-recommends $(BENCH_PACKAGES)
 	mkdir -p .build/bench
 	Benchmarks/packets.py --feltd $(RELEASE)/feltd --json .build/bench/packets.json
 	Benchmarks/packets.py --feltd $(RELEASE)/feltd --ipv6 --json .build/bench/packets-ipv6.json
+	FELT_KERNEL=real-time Integration/with-wireguard Benchmarks/packets.py --feltd $(RELEASE)/feltd \
+	    --only 'Felt, wireguard' --turn 0.01
+	Benchmarks/forgeries.py --feltd $(RELEASE)/feltd
 	Benchmarks/rules.py --feltd $(RELEASE)/feltd
 	Benchmarks/devices.py --feltd $(RELEASE)/feltd
 	Benchmarks/dataplane.py --programs $(RELEASE) --json .build/bench/dataplane.json
@@ -21,8 +24,8 @@ bench-join: build
 # release's by more than noise. Takes about 15 minutes.
 BENCH_ROUNDS = 5
 bench-release: build $(lastword $(FORMER_FOLDERS))/feltd
-	@{ $(call INSTALLED,$(BENCH_PACKAGES) gcc libc6-dev serf python3-msgpack); } || { apt-get update -qq && \
-	    apt-get install -y -qq --no-install-recommends $(BENCH_PACKAGES) gcc libc6-dev serf python3-msgpack; }
+	@{ $(call INSTALLED,$(BENCH_PACKAGES) serf python3-msgpack); } || { apt-get update -qq && \
+	    apt-get install -y -qq --no-install-recommends $(BENCH_PACKAGES) serf python3-msgpack; }
 	/usr/bin/python3 Benchmarks/release.py --programs $(RELEASE) --rounds $(BENCH_ROUNDS) \
 	    --former $(lastword $(FORMER))=$(lastword $(FORMER_FOLDERS))
 

@@ -223,7 +223,7 @@ let package = Package(
             exclude: [
                 "demo.py", "with-wireguard", "side-by-side", "FaultInjection", "Chaos", "feltlab", "PathMatrix",
                 "arm64", "Containers/unpack-debian", "Containers/unpack-oldest", "Containers/start-kubernetes",
-                "Guests/camera.py", "BusyMachine",
+                "Guests/camera.py", "BusyMachine", "Verdicts",
             ]),
     ],
     swiftLanguageModes: [.v6]

@@ -1,0 +1,75 @@
+"""The configurations of the machine under test."""
+
+from dataclasses import dataclass
+
+
+@dataclass(frozen=True)
+class Setup:
+    name: str
+    # feltd's flags on all machines.
+    flags: str
+    # The device of the routes to the peers. Empty for the uplink.
+    tunnel: str = ""
+    has_rules: bool = False
+    has_names: bool = False
+    # The containers' bridge. Empty if there is only a routed container.
+    bridge: str = "cni0"
+    # Whether that bridge appears only after feltd has stopped.
+    is_bridge_late: bool = False
+    foreign_bridge: str = "docker0"
+    is_uplink_bridge: bool = False
+    has_br_netfilter: bool = False
+    # With auto, whether the third machine declines plain routes.
+    is_mixed: bool = False
+
+    @property
+    def has_ipv6(self) -> bool:
+        return "--ipv6" in self.flags
+
+    @property
+    def has_wireguard(self) -> bool:
+        return "auto" in self.flags or self.tunnel == WIREGUARD
+
+    @property
+    def uplink(self) -> str:
+        return "br0" if self.is_uplink_bridge else "eth0"
+
+    def device_to(self, node: int) -> str:
+        return VXLAN if self.is_mixed and node == 3 else self.tunnel or self.uplink
+
+
+VXLAN = "flannel.1"
+WIREGUARD = "flannel-wg"
+
+MASQ = "--ip-masq"
+IPV6 = "--ipv6-network fd00::/48"
+ALLOW = "--allow-from 172.30.0.64/26 --allow-from 10.244.200.0/24"
+# ip_forward is 0 on a machine with this flag.
+NO_ROUTER = "--forward-containers"
+HOST_GW = "--backend host-gw"
+DIRECT = "--direct-routing"
+AUTO = "--backend auto"
+ENCRYPTED = "--backend wireguard"
+
+SETUPS = [
+    Setup("vxlan", MASQ, VXLAN),
+    Setup("vxlan-names", f"{MASQ} {IPV6} {ALLOW}", VXLAN, has_names=True, has_br_netfilter=True),
+    Setup("vxlan-rules", f"{NO_ROUTER} {ALLOW}", VXLAN, has_rules=True, bridge="pods", foreign_bridge="lxdbr0"),
+    Setup("vxlan-rules-names", f"{MASQ} {IPV6}", VXLAN, has_rules=True, has_names=True, is_uplink_bridge=True,
+          has_br_netfilter=True),
+    Setup("vxlan-unfiltered", f"{MASQ} --no-tunnel-filter", VXLAN, has_rules=True, has_names=True),
+    Setup("vxlan-late-bridge", f"{MASQ} --track-tunnel", VXLAN, has_names=True, bridge="pods", is_bridge_late=True),
+    Setup("host-gw", f"{HOST_GW} {MASQ} {ALLOW}", is_uplink_bridge=True, has_br_netfilter=True),
+    Setup("host-gw-names", f"{HOST_GW} {MASQ}", has_names=True, bridge=""),
+    Setup("host-gw-rules", f"{HOST_GW} {MASQ} {IPV6}", has_rules=True),
+    Setup("direct-names", f"{DIRECT} {MASQ} {IPV6} {NO_ROUTER}", has_names=True, bridge="br-0123456789ab"),
+    Setup("direct-rules", f"{DIRECT} {ALLOW}", has_rules=True, has_br_netfilter=True),
+    Setup("auto", f"{AUTO} {MASQ}", is_uplink_bridge=True, has_br_netfilter=True),
+    Setup("auto-rules-names", f"{AUTO} {MASQ} {IPV6}", has_rules=True, has_names=True, is_mixed=True),
+    Setup("auto-vxlan-names", f"{AUTO} --no-plain-routes {ALLOW} {NO_ROUTER}", VXLAN, has_names=True, bridge="pods"),
+    Setup("auto-encrypted", f"{AUTO} {MASQ} {IPV6} --require-encryption", WIREGUARD, has_br_netfilter=True),
+    Setup("wireguard-names", f"{ENCRYPTED} {MASQ}", WIREGUARD, has_names=True),
+    Setup("wireguard-rules", f"{ENCRYPTED} {MASQ} {IPV6}", WIREGUARD, has_rules=True),
+    Setup("wireguard-unfiltered", f"{ENCRYPTED} --require-encryption --no-tunnel-filter", WIREGUARD,
+          is_uplink_bridge=True, has_br_netfilter=True),
+]  # fmt: skip

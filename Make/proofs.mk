@@ -2,13 +2,14 @@
 
 .PHONY: deep check-ledger check-mutants check-restore sim sim-quick fuzz path-matrix fleet-paths former-paths \
     busy-machine-deps busy-machine busy-machine-quick chaos chaos-stories long-stories chaos-deps storm chaos-quick \
-    outsider soak cold-demo debug-demo release-demo
+    former-verdicts outsider soak cold-demo debug-demo release-demo
 
 # The long proofs, in three lanes: those that wait for real time-outs, those that can bear a busy machine, and those that
 # only compute. All of them run, even if one fails, and a second run goes on where the first ended.
 DEEP_TIMED = test-deb test-debian-13 newest-nft-test newer-firewalls-test oldest-programs-test applications-test \
     device-programs-test firewall-programs-test test-image fresh-seeds crash-test busy-machine
-DEEP_PATIENT = chaos long-stories arm64-test former-release-test former-paths fleet-paths storm path-matrix
+DEEP_PATIENT = chaos long-stories arm64-test former-release-test former-paths fleet-paths storm path-matrix \
+    former-verdicts
 DEEP_COMPUTED = sim fuzz check-restore check-mutants cold-demo
 deep: ci-deps build build-tests former-programs
 	@MAKEFLAGS="$$MAKEFLAGS MINUTES=10 FUZZ_SECONDS=20 SEEDS=200" .ci/deep '$(DEEP_TIMED)' '$(DEEP_PATIENT)' '$(DEEP_COMPUTED)'
@@ -68,6 +69,13 @@ fleet-paths: test-deps build
 former-paths: OUTAGES = restart,upgrade,uplink
 former-paths: test-deps build former-programs
 	$(call EACH_FORMER,Integration/with-wireguard $(MATRIX) ^former --former $$former --outages $(OUTAGES))
+
+# Sends the same packets through the last release's firewall rules and the new ones. The test kernel is several times
+# slower, so it gets only the setups with WireGuard, and fewer packets.
+VERDICTS = Integration/Verdicts/verdicts.py --programs $(RELEASE) --former $(lastword $(FORMER_FOLDERS)) --seed $(SEED)
+former-verdicts: test-deps build $(lastword $(FORMER_FOLDERS))/feltd
+	$(VERDICTS) '^(?!auto|wireguard)'
+	Integration/with-wireguard $(VERDICTS) '^(auto|wireguard)' --packets 2000
 
 # Compares a busy machine before feltd, with it, and after `leasectl cleanup`: once for each of SEEDS seeds from SEED on.
 # The test kernel is several times slower here, so it plays only a few, with WireGuard.

@@ -156,9 +156,6 @@ class Flow:
         packet = wire.with_checksum(packet)
         body, choice = packet.body, self.random.choice
         how = choice(DISTORTIONS) if self.chance(0.25) else "whole"
-        if "options" in how and self.version == 4 and body[8:] == TEST_DATAGRAM:
-            # 0.4.1 takes it for Felt's own test datagram, and drops it. Later releases know that by its whole length.
-            how = "whole"
         if "options" in how:
             packet = replace(packet, extension=choice([wire.HOP_BY_HOP, wire.DESTINATION_OPTIONS]))
         if how == "truncated":

@@ -195,11 +195,13 @@ package struct ConnectionCounters: Hashable, Sendable {
         dropping held: String? = nil
     ) -> [TableContents.Chain] {
         func counts(_ sorting: Sorting, _ way: Way) -> [String] {
-            sorting.flatMap { condition, flow in
-                let count = "counter name \"\(flow.counter(stage, way))\""
-                guard let held, flow == .testDatagrams else { return ["\(condition) \(count) return"] }
-                return ["\(condition) \(held) \(count) drop", "\(condition) \(count) return"]
+            let counting = sorting.map { condition, flow in
+                "\(condition) counter name \"\(flow.counter(stage, way))\" return"
             }
+            guard let held, sorting.contains(where: { $0.flow == .testDatagrams }) else { return counting }
+            // This comes first, because IP options would hide a test datagram from `isNoTest`.
+            let drop = "\(Self.isForOtherPort) \(held) counter name \"\(Flow.testDatagrams.counter(stage, way))\" drop"
+            return [drop] + counting
         }
         let apart = sorting.filter(\.flow.hasWay)
         let tunnels = apart.isEmpty ? [] : otherDevices

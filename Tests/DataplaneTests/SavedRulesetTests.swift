@@ -106,10 +106,12 @@ import Testing
         "/usr/sbin/nft --stateless list ruleset 2>/dev/null | sed -n '/^table [a-z6]* felt/,/^}/p'"
 
     /// The kernel's expressions. nft may update a checksum in another way, and compares three bytes for `quickMatch`.
+    /// It also saves `quickUDP` without its first words, and then looks the same protocol up with `meta`.
     private static let expressions = #"""
         nft --debug=netlink list ruleset 2>/dev/null |
             awk '/^  \[/ { printf "%s", $0; next } { printf "\n%s %s %s", $1, $2, $3 }' |
             sed -E '/^[a-z6]+ felt[^ ]* [^ ]+  \[/!d; s/ csum_[^]]*//g
+                s/payload load 1b @ network header \+ 9 /meta load l4proto /g
                 s/4b (@ network[^]]*])  \[ bitwise[^&]*& 0x00ffffff [^]]*]/3b \1/g
                 s/4b (@ network[^]]*])  \[ bitwise[^&]*& 0xffffff00 [^]]*](  \[ cmp [^]]*)00 ]/3b \1\2 ]/g'
         """#

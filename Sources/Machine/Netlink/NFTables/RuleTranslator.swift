@@ -106,6 +106,7 @@ struct RuleTranslator {
         for phrase in Self.phrases where skip(phrase.text) {
             expressions += phrase.expressions
             if phrase.text.hasPrefix("tcp flags") { transport = Int(IPPROTO_TCP) }
+            if phrase.text == "ip protocol 17" { transport = Int(IPPROTO_UDP) }
             return
         }
         let word = try nextWord()

@@ -118,6 +118,10 @@ extension IPFamily {
     /// The name of its tables and of its header in nft. "tables" after it names its iptables.
     var keyword: String { self == .v4 ? "ip" : "ip6" }
 
+    /// A condition on UDP's header, for a rule that every packet passes. nft would look the protocol up with a call, but
+    /// IPv4 has it at a fixed place.
+    func quickUDP(_ condition: String) -> String { self == .v4 ? "ip protocol 17 \(condition)" : condition }
+
     /// The source address within a VXLAN packet. Offsets are bits from the UDP header, which VXLAN's, Ethernet's and the
     /// inner IP header follow (RFC 7348 §5).
     var innerSource: String { self == .v4 ? "@th,336,32" : "@th,304,128" }

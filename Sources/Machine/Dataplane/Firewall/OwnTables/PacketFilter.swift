@@ -100,7 +100,7 @@ package struct PacketFilter: Hashable, Sendable {
     // MARK: Tunnels
 
     /// The conditions for the VXLAN packets that this table sees.
-    var vxlan: [String] { hasVXLAN ? ingress.vxlanConditions : [] }
+    var vxlan: [String] { hasVXLAN ? ingress.vxlanConditions.map(network.family.quickUDP) : [] }
 
     /// Only here are both sources known: the machine's, and the one inside.
     private func encapsulated(_ interfaces: Interfaces) -> [Chain] {

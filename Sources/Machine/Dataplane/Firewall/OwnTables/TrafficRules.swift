@@ -160,7 +160,8 @@ package struct TrafficRules: Hashable, Sendable {
                 "udp sport \(device) ip6 saddr \($0) \(isUnpublished) ip6 saddr set \(address)"
             }
         }
-        let isWireGuard = "udp dport \(port) @th,72,24 0x0 iifname != \"lo\""
+        let isWireGuard = network.family.quickUDP("udp dport \(port) @th,72,24 0x0 iifname != \"lo\"")
+        let isFromDevice = network.family.quickUDP("udp sport \(device) oifname != \"lo\"")
         // IPv6 requires a checksum, so its rule is written over netlink.
         let setPort = network.family == .v4 ? Self.settingDestinationPort(device) : "udp dport set \(device)"
         return [
@@ -170,7 +171,7 @@ package struct TrafficRules: Hashable, Sendable {
                 rules: ["\(isWireGuard) \(setPort)"], distrustsNFT: network.family == .v6),
             Chain(
                 name: "wireguard_out", hook: "filter hook output priority raw",
-                rules: sources + ["udp sport \(device) oifname != \"lo\" udp sport set \(port)"]),
+                rules: sources + ["\(isFromDevice) udp sport set \(port)"]),
         ]
     }
 

@@ -80,8 +80,6 @@ package struct ConnectionCounters: Hashable, Sendable {
     // Each step of a rule costs every connection some time. The kernel compares up to four raw bytes faster than it looks
     // up the protocol. The mask of a raw match must have no gap: nft 1.1.2 and later would save it as another match.
     private static let synAndReset = "@th,104,8 & 6"
-    /// The condition for the packets that no `entries` lead anywhere.
-    static let isEstablished = "\(synAndReset) == 0 meta l4proto 6"
     private static let isCall = "tcp flags & (syn | ack) == syn"
     private static let isAnswer = "tcp flags & (syn | ack) == syn | ack"
     private static let isDatagram = "ip protocol 17"
@@ -118,12 +116,9 @@ package struct ConnectionCounters: Hashable, Sendable {
     ]
 
     /// The rules for a base chain. They accept nothing, and an established TCP connection meets no others.
-    func entries(_ stage: Stage) -> [String] {
-        [
-            "\(Self.synAndReset) != 0 meta l4proto 6 jump \(stage)_tcp",
-            "\(Self.isDatagram) ip saddr \(network) jump \(stage)_udp",
-        ]
-    }
+    func entries(_ stage: Stage) -> [String] { [tcpEntry(stage), udpEntry(stage)] }
+    func tcpEntry(_ stage: Stage) -> String { "\(Self.synAndReset) != 0 meta l4proto 6 jump \(stage)_tcp" }
+    func udpEntry(_ stage: Stage) -> String { "\(Self.isDatagram) ip saddr \(network) jump \(stage)_udp" }
 
     /// The chains to which `entries` lead. Those of `tried` come too early to count new datagrams.
     func chains(_ stage: Stage) -> [TableContents.Chain] {

@@ -101,14 +101,17 @@ package struct NameDiversion: Hashable, Sendable {
         let reverse = [AnyIPBlock(network), ipv6Network].compactMap(\.self).flatMap(QueryPattern.all(ofReverse:))
         let counts = !missing.contains(.counters)
         let tries = counts && !missing.contains(.fib) ? counters : nil
-        let entries = tries?.entries(.tried) ?? []
+        let tcpEntry = tries.map { [$0.tcpEntry(.tried)] } ?? []
+        let udpEntry = tries.map { [$0.udpEntry(.tried)] } ?? []
         let chains: [TableContents.Chain] = [
             .init(name: "containers", rules: containers),
             .init(
                 name: "pre", hook: ConnectionCounters.earlyHook,
-                rules: ([ConnectionCounters.isEstablished] + untracking.incoming).map { "\($0) accept" } + entries
-                    + ["udp dport 53 goto containers"],
-                notes: ["TCP within a connection"] + untracking.incoming.map { _ in Self.untrackingNote }),
+                rules: ["meta l4proto 17 goto datagrams"] + tcpEntry),
+            .init(
+                name: "datagrams",
+                rules: untracking.incoming.map { "\($0) accept" } + udpEntry + ["udp dport 53 goto containers"],
+                notes: untracking.incoming.map { _ in Self.untrackingNote }),
             .init(
                 name: "outgoing", hook: "filter hook output priority raw",
                 rules: untracking.outgoing.map { "\($0) accept" } + ["udp dport 53 goto queries"],

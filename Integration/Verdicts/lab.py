@@ -109,6 +109,13 @@ class Lab(Namespaces):
     def add_bridge(self) -> None:
         self.connect(self.setup.bridge, ["container", "container2"], "10.244.1.1", "fd00:0:0:1::1")
 
+    def replace_uplink(self) -> None:
+        """Makes the uplink the port of a bridge, which takes over its name and its IPv4 address."""
+        lines = ["addr flush dev eth0", "link set eth0 down", "link set eth0 name port"]
+        lines += [f"link add eth0 address {OWN_MAC} up type bridge mcast_snooping 0", "link set port up master eth0"]
+        ip(self.machine, *lines, "addr add 172.30.0.1/24 dev eth0", "route add default via 172.30.0.254")
+        wait_for(lambda: "" if " state UP " in self.run("ip link show eth0") else "the new uplink stays down", 10)
+
     def connect(self, interface: str, links: list[str], ipv4: str = "", ipv6: str = "") -> None:
         """Gives the machine an interface. With several links it is a bridge, which floods every frame."""
         veth = f"type veth peer netns {self.outside} name"
@@ -192,6 +199,8 @@ class Lab(Namespaces):
         self.kill()
         if self.setup.is_bridge_late:
             self.add_bridge()
+        if self.setup.is_uplink_replaced:
+            self.replace_uplink()
         # The peers' kernels only keep WireGuard's sessions up.
         for node in NODES[1:]:
             rules = f"policy drop; {IS_WIREGUARD} ip protocol udp accept"

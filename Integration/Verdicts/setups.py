@@ -18,6 +18,8 @@ class Setup:
     is_bridge_late: bool = False
     foreign_bridge: str = "docker0"
     is_uplink_bridge: bool = False
+    # Whether the uplink becomes a bridge of the same name after feltd has stopped.
+    is_uplink_replaced: bool = False
     has_br_netfilter: bool = False
     # With auto, whether the third machine declines plain routes.
     is_mixed: bool = False
@@ -59,6 +61,7 @@ SETUPS = [
           has_br_netfilter=True),
     Setup("vxlan-unfiltered", f"{MASQ} --no-tunnel-filter", VXLAN, has_rules=True, has_names=True),
     Setup("vxlan-late-bridge", f"{MASQ} --track-tunnel", VXLAN, has_names=True, bridge="pods", is_bridge_late=True),
+    Setup("vxlan-new-uplink", MASQ, VXLAN, is_uplink_replaced=True),
     Setup("host-gw", f"{HOST_GW} {MASQ} {ALLOW}", is_uplink_bridge=True, has_br_netfilter=True),
     Setup("host-gw-names", f"{HOST_GW} {MASQ}", has_names=True, bridge=""),
     Setup("host-gw-rules", f"{HOST_GW} {MASQ} {IPV6}", has_rules=True),

@@ -109,7 +109,8 @@ def joins(build: Build) -> dict[str, Round]:
 def gossip(build: Build, nodes: int) -> dict[str, Round]:
     """serf takes its turn after the new build. If serf stalls, the step's time is infinite and its later figures are
     missing from the round. If Felt stalls, the script fails."""
-    options = f"--nodes {nodes} --rounds 1 --changes 10 --kills 0 --cut 0 --quiet 0 --busy 0 --idle 5"
+    # The idle time has to span feltd's audit of the kernel, which runs every 30 s.
+    options = f"--nodes {nodes} --rounds 1 --changes 10 --kills 0 --cut 0 --quiet 0 --busy 0 --idle 30"
     report = run_benchmark("gossip/bench.py", build, options + ("" if build.name == NEW else " --alone"))
     samples = report["sizes"][str(nodes)]["samples"]
 

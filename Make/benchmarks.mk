@@ -21,7 +21,7 @@ bench-join: build
 	Benchmarks/join.py --feltd $(RELEASE)/feltd --json .build/bench-join.json
 
 # Compares this build with the last release, and its gossip with serf, in turns. Fails if a figure is worse than the
-# release's by more than noise. Takes about 15 minutes.
+# release's by more than noise. Takes about 30 minutes.
 BENCH_ROUNDS = 5
 bench-release: build $(lastword $(FORMER_FOLDERS))/feltd
 	@{ $(call INSTALLED,$(BENCH_PACKAGES) serf python3-msgpack); } || { apt-get update -qq && \

@@ -71,13 +71,23 @@ class Managed(Masquerading):
         return words
 
 
+def is_local(address: str) -> bool:
+    """Whether this thread's namespace has the address."""
+    family = socket.AF_INET6 if ":" in address else socket.AF_INET
+    with socket.socket(family, socket.SOCK_DGRAM) as probe, contextlib.suppress(OSError):
+        probe.bind((address, 0))
+        return True
+    return False
+
+
 class Machine:
     """A node's pod, which only lacks an address, and the kernel's notifications of new routes."""
 
     def __init__(self, network, node, file):
         self.network, self.node, self.file = network, node, file
         self.pod = f"{network.space(node)}p"
-        self.subnet = self.ready = None
+        self.subnet = self.ready = self.pod_commands = None
+        self.has_address = False
         self.routes, self.reached = {}, {}
         space = network.space(node)
         network.add(self.pod)
@@ -105,16 +115,29 @@ class Machine:
         self.pings.close()
 
     def find_subnet(self, now):
-        """Gives the pod its address once subnet.env exists."""
+        """Gives the gateway its address once subnet.env exists."""
         try:
             with open(self.file) as lines:
                 gateway = lines.read().split("FLANNEL_SUBNET=")[1].split("/")[0]
         except (OSError, IndexError):
             return
         self.ready, self.subnet = now, gateway.rsplit(".", 1)[0]
-        for console, line in zip(self.consoles, self.commands(gateway)):
-            console.stdin.write(line)
-            console.stdin.flush()
+        gateway_commands, self.pod_commands = self.commands(gateway)
+        print(gateway_commands, end="", file=self.consoles[0].stdin, flush=True)
+
+    def start_pod(self) -> None:
+        """Gives the pod its address once the gateway has its own, as a runtime does. An earlier ARP request would get no
+        answer, and the kernel repeats it only after a second."""
+        space = self.network.space(self.node)
+        if self.pod_commands and self.network.inside(space, lambda: is_local(self.host(1))):
+            print(self.pod_commands, end="", file=self.consoles[1].stdin, flush=True)
+            self.pod_commands = None
+        elif self.subnet and not self.has_address:
+            # Others ping the pod only from now on, or the gateway's ARP request would come too early.
+            self.has_address = self.network.inside(self.pod, lambda: is_local(self.host(2)))
+
+    def host(self, number: int) -> str:
+        return f"{self.subnet}.{number}"
 
     def commands(self, gateway: str) -> tuple[str, str]:
         """For the machine and for its pod."""
@@ -126,7 +149,7 @@ class Machine:
 
     def ping(self, others):
         for other in others:
-            if other.subnet and other.subnet not in self.reached and other is not self:
+            if other.has_address and other.subnet not in self.reached and other is not self:
                 echo = struct.pack("!BBHHH", 8, 0, 0xFFFF - 0x0800 - self.node - 1, self.node, 1)
                 with contextlib.suppress(OSError):  # No address or route yet.
                     self.pings.sendto(echo, (other.address, 0))
@@ -171,7 +194,7 @@ class IPv6Machine(Machine):
 
     def ping(self, others: list["IPv6Machine"]) -> None:
         for other in others:
-            if other.subnet and other.host(2) not in self.reached and other is not self:
+            if other.has_address and other.host(2) not in self.reached and other is not self:
                 with contextlib.suppress(OSError):  # No address or route yet.
                     self.pings.sendto(struct.pack("!BBHHH", 128, 0, 0, self.node, 1), (other.host(2), 0))
 
@@ -197,6 +220,7 @@ def watch(machines, newcomers, opened):
         for machine in newcomers:
             if machine.subnet is None:
                 machine.find_subnet(now)
+            machine.start_pod()
         if now >= next_ping:
             next_ping = now + 0.002
             for machine in newcomers:

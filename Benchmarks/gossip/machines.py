@@ -5,8 +5,8 @@ import struct
 from collections.abc import Iterator, Sequence
 
 from feltlab.commands import run
-from feltlab.namespaces import enter, inside, ip
-from feltlab.network import GATEWAY, Network
+from feltlab.namespaces import inside, ip
+from feltlab.network import Network
 
 # From linux/netlink.h, linux/rtnetlink.h and asm-generic/socket.h.
 MESSAGE_HEADER = struct.Struct("=IHHII")
@@ -19,25 +19,14 @@ RTA_DST = 1
 SO_RCVBUFFORCE = 33
 
 
-def boot(network: Network, node: int) -> None:
-    """Gives a node a new namespace, set up like those of `Network.make`: with an uplink, and without other devices,
-    routes, nft tables or tracked connections. A node that had a namespace keeps its address, and must run no agent."""
-    space = network.space(node)
-    if space in network.made:
-        power_off(network, node)
-    network.add(space)
-    run(*enter(space), "sysctl", "-qw", "net.ipv6.conf.all.disable_ipv6=1", "net.ipv6.conf.default.disable_ipv6=1",
-        "net.ipv4.ip_forward=1", "net.ipv4.conf.all.promote_secondaries=1")
-    ip(network.switch,
-       f"link add p{node} type veth peer name eth0 address {network.hardware_address(node)} netns {space}",
-       f"link set p{node} master br0 up")
-    first, second = network.address(node), network.second_address(node)
+def reboot(network: Network, node: int) -> None:
+    """Gives a node an empty kernel, without Felt's devices, routes, nft tables or tracked connections. The node keeps
+    its address, and must run no agent."""
+    power_off(network, node)
+    network.boot(node)
     if node in network.moved:
-        addresses = [f"addr add {second}/16 dev eth0", f"route add local {first} dev lo metric 1"]
-    else:
-        addresses = [f"addr add {first}/16 dev eth0", f"addr add {second}/16 dev eth0"]
-    ip(space, "link set lo up", "link set eth0 up", *addresses, f"route add default via {GATEWAY}",
-       *network.known_neighbours(node))
+        first = network.address(node)
+        ip(network.space(node), f"route add local {first} dev lo metric 1", f"addr del {first}/16 dev eth0")
 
 
 def power_off(network: Network, node: int) -> None:
@@ -54,7 +43,9 @@ def boot_spares(network: Network, count: int) -> Sequence[int]:
     for them, for the reason that `Network.known_neighbours` gives."""
     spares = range(network.count + 1, network.count + 1 + count)
     for spare in spares:
-        boot(network, spare)
+        if network.space(spare) in network.made:
+            power_off(network, spare)
+    network.boot(*spares)
     for node in [*network.nodes, *spares]:
         entries = [
             f"neigh replace {network.address(spare)} lladdr {network.hardware_address(spare)} dev eth0 nud permanent"

@@ -114,7 +114,7 @@ def reboot(cluster: Cluster, results: Results, rng: Random) -> None:
     cluster.observer.spend(rng.uniform(1, 2))
     node = rng.choice(network.nodes)
     cluster.kill(node)
-    machines.boot(network, node)
+    machines.reboot(network, node)
     if cluster.wait(lambda: all(f"n{node}" in view.failed for view in views.values()), system.failure_limit) is None:
         raise Stalled(f"{system.name} did not declare n{node} failed in time")
     subnets = set()

@@ -52,19 +52,28 @@ class Network(Namespaces):
                 for address in (self.address(other), self.second_address(other))]
 
     def make(self):
-        self.add(self.switch, *map(self.space, self.nodes))
-        switch = ["link add br0 type bridge", f"addr add {GATEWAY}/16 dev br0", "link set br0 up"]
-        for node in self.nodes:
+        self.add_ipv4_spaces(self.switch)
+        ip(self.switch, "link add br0 type bridge", f"addr add {GATEWAY}/16 dev br0", "link set br0 up")
+        self.boot(*self.nodes)
+
+    def add_ipv4_spaces(self, *spaces: str) -> None:
+        self.add(*spaces)
+        # IPv6 would add traffic to the measurement.
+        for space in spaces:
+            run(*enter(space), "sysctl", "-qw", "net.ipv6.conf.all.disable_ipv6=1",
+                "net.ipv6.conf.default.disable_ipv6=1", "net.ipv4.ip_forward=1",
+                "net.ipv4.conf.all.promote_secondaries=1")
+
+    def boot(self, *nodes: int) -> None:
+        """Gives each node a new namespace with an uplink."""
+        self.add_ipv4_spaces(*map(self.space, nodes))
+        switch = []
+        for node in nodes:
             switch.append(f"link add p{node} type veth peer name eth0 "
                           f"address {self.hardware_address(node)} netns {self.space(node)}")
             switch.append(f"link set p{node} master br0 up")
-        # IPv6 would add traffic to the measurement.
-        for name in self.made:
-            run(*enter(name), "sysctl", "-qw", "net.ipv6.conf.all.disable_ipv6=1",
-                "net.ipv6.conf.default.disable_ipv6=1", "net.ipv4.ip_forward=1",
-                "net.ipv4.conf.all.promote_secondaries=1")
         ip(self.switch, *switch)
-        for node in self.nodes:
+        for node in nodes:
             ip(self.space(node), "link set lo up", "link set eth0 up",
                f"addr add {self.address(node)}/16 dev eth0", f"addr add {self.second_address(node)}/16 dev eth0",
                f"route add default via {GATEWAY}", *self.known_neighbours(node))

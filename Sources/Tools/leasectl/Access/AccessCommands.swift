@@ -169,7 +169,7 @@ struct InviteCommand: ParsableCommand {
 
 struct CreateInvitation: ParsableCommand {
     static let configuration = CommandConfiguration(
-        commandName: "create", abstract: "Make an invitation. It also works while the admin is off.",
+        commandName: "create", abstract: "Make an invitation, which admits machines even while the admin is off.",
         discussion: "Example: leasectl invite create --group shops --uses 5 --expires 7d")
     @OptionGroup var operation: OperationOptions
     @Option(help: ArgumentHelp("Put the machines into this group. May be repeated.", valueName: "group"))

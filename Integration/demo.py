@@ -126,12 +126,17 @@ def fetch_by_name(felt: Felt, field: Field, leasectl: str) -> None:
     os.mkdir(site)
     for path, text in [(f"{site}/index.html", greeting), (f"{site}/hosts", f"{address} web"),
                        (f"{site}/resolv.conf", f"nameserver {field.address(1)}\noptions timeout:1"),
+                       # With libnss-resolve, a pod would ask this computer's systemd-resolved.
+                       (f"{site}/nsswitch.conf", "hosts: files dns"),
                        (f"{felt.folder}/n2/run/names.d/demo", f"{address} web")]:
         with open(path, "w") as file:
             print(text, file=file)
 
     def python_in_pod(node: int, file: str, *words: str) -> list[str]:
-        mounts = f"mount --bind {shlex.quote(site)}/{file} /etc/{file}"
+        mounts = f"""for file in {file} nsswitch.conf; do
+                [ ! -e /etc/$file ] || mount --bind {shlex.quote(site)}/$file /etc/$file
+            done
+            [ ! -d /run/nscd ] || mount -t tmpfs nscd /run/nscd"""
         return [*enter(field.pod_space(node), mounts), "env", "no_proxy=*", sys.executable, *words]
 
     fetch = f"import urllib.request; print(urllib.request.urlopen('{url}', timeout=2).read().decode(), end='')"
@@ -142,7 +147,9 @@ def fetch_by_name(felt: Felt, field: Field, leasectl: str) -> None:
         deadline = time.monotonic() + 30
         while not (page := try_run(*python_in_pod(1, "resolv.conf", "-c", fetch))):
             if time.monotonic() > deadline:
-                sys.exit(f"demo: {url} does not answer; names need dnsmasq 2.89 or later")
+                has_ended = servers[0].poll() is not None
+                cause = "; `leasectl names serve` has ended, and needs dnsmasq 2.89 or later" if has_ended else ""
+                sys.exit(f"demo: {url} does not answer{cause}")
             time.sleep(0.2)
         expect_line(show(leasectl, "--socket", felt.socket_path(1), "names"), address, "n2")
         print(f"pod on n1 → {url}: {page}", end="", flush=True)

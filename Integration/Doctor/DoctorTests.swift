@@ -279,7 +279,7 @@ extension Integration {
                     "[Match]\nOriginalName=*\n[Link]\nMACAddressPolicy=persistent\n",
                 "run/systemd/netif/state": "", "etc/systemd/network/80-all.network": "[Match]\nName=*\n",
                 "run/NetworkManager/state": "", "etc/NetworkManager/NetworkManager.conf": "[main]\n",
-                "etc/dhcpcd.conf": "hostname\n",
+                "etc/dhcpcd.conf": "hostname\n", "etc/systemd/system/multi-user.target.wants/dhcpcd.service": "",
             ]
             let ids = [
                 "dhcpcd-device", "networkd-device", "networkd-routes", "networkmanager-device", "udev-mac-policy",

@@ -111,7 +111,20 @@ final class MachineRoot {
             ("interface eth0\ndenyinterfaces flannel.1\n", true),
         ] as [(String, Bool)])
     func `dhcpcd ignores the devices that it is told to deny`(text: String, isManaged: Bool) throws {
-        let root = try MachineRoot(["/etc/dhcpcd.conf": text])
+        let root = try MachineRoot([
+            "/etc/dhcpcd.conf": text, "/etc/systemd/system/multi-user.target.wants/dhcpcd.service": "",
+        ])
+        #expect((root.files.dhcpcdReason(for: "flannel.1") != nil) == isManaged)
+    }
+
+    @Test(arguments: [
+        ("/run/dhcpcd/pid", 7, true), ("/run/dhcpcd.pid", 7, true), ("/run/dhcpcd/pid", 8, false),
+        ("/run/dhcpcd/eth0.pid", 7, false), ("/run/dhcpcd/eth0-4.pid", 7, false),
+    ])
+    func `without its service, only a dhcpcd that runs as the manager counts`(
+        file: String, process: Int, isManaged: Bool
+    ) throws {
+        let root = try MachineRoot(["/etc/dhcpcd.conf": "hostname\n", file: "\(process)\n", "/proc/7/comm": "dhcpcd\n"])
         #expect((root.files.dhcpcdReason(for: "flannel.1") != nil) == isManaged)
     }
 

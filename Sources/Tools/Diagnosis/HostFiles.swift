@@ -133,10 +133,19 @@ package struct HostFiles: Sendable {
         return unmanaged.isEmpty ? "no unmanaged-devices" : "unmanaged-devices does not name it"
     }
 
-    /// Why dhcpcd configures the device (dhcpcd.conf(5)). Nil if it does not, or is not installed.
+    /// Whether dhcpcd runs as the manager of all interfaces, or will after a boot. A dhcpcd that ifupdown starts for one
+    /// interface has that name in its PID file's.
+    private var runsDhcpcd: Bool {
+        let unit = "/etc/systemd/system/multi-user.target.wants/dhcpcd.service"
+        // Versions before 9 use the second file.
+        let processes = ["/run/dhcpcd/pid", "/run/dhcpcd.pid"].compactMap { text($0)?.prefix(while: \.isNumber) }
+        return exists(unit) || processes.contains { text("/proc/\($0)/comm")?.hasPrefix("dhcpcd") == true }
+    }
+
+    /// Why dhcpcd configures the device (dhcpcd.conf(5)). Nil if it does not.
     func dhcpcdReason(for device: String) -> String? {
         let path = "/etc/dhcpcd.conf"
-        guard let text = text(path) else { return nil }
+        guard runsDhcpcd, let text = text(path) else { return nil }
         var allowed: [Substring] = []
         for line in text.split(whereSeparator: \.isNewline) {
             let words = line.split(whereSeparator: \.isWhitespace)

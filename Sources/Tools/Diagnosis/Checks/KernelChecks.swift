@@ -252,7 +252,7 @@ enum ManagerChecks {
             what: "dhcpcd configures \(managed.device) too (\(managed.source))",
             why:
                 "It requests a DHCP address on the device, gets no answer, and then adds a link-local address and a route.",
-            by: DropIn.dhcpcd(managed.device), reload: "systemctl try-restart dhcpcd")
+            by: DropIn.dhcpcd(managed.device), reload: "systemctl try-restart dhcpcd 2>/dev/null || dhcpcd --rebind")
     }
 }
 

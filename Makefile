@@ -11,7 +11,11 @@ RELEASE_FLAGS = -c release --static-swift-stdlib -debug-info-format $(DEBUG_INFO
     -Xlinker --no-export-dynamic -Xlinker --icf=safe
 SWIFT_OPTIMISED = PKG_CONFIG_PATH=$(STATIC) swift build $(RELEASE_FLAGS) $(call PRECOMPILED,release)
 SWIFT_RELEASE = $(SWIFT_OPTIMISED) -Xlinker "$$(Packaging/scripts/generate-release.sh)"
-SWIFT_DEBUG = swift build -debug-info-format $(DEBUG_INFO) $(call PRECOMPILED,debug) $(DEBUG_FLAGS)
+SWIFT_DEBUG = FELT_TEST_INDEX=$(TEST_INDEX) swift build --disable-index-store -debug-info-format $(DEBUG_INFO) \
+    $(call PRECOMPILED,debug) $(DEBUG_FLAGS)
+# SwiftPM looks for tests in this index. No other module needs one.
+TEST_INDEX = $(CURDIR)/$(SCRATCH)/$(shell uname -m)-unknown-linux-gnu/debug/index/store
+SCRATCH = .build
 # Halves the time for swift-crypto's C++ files.
 PRECOMPILED = -Xcxx -include-pch -Xcxx "$$($(CURDIR)/Packaging/scripts/precompile-headers.sh $(1) $(CURDIR)/.build/headers)"
 # It takes time, and installed programs are stripped anyway. DEBUG_INFO=dwarf gives line numbers to a debugger or a profiler.
@@ -35,19 +39,19 @@ build: deps ## the release programs, in .build/release
 programs: deps
 	FELT_BUILD=programs $(SWIFT_RELEASE)
 
-test: unit-test ## unit tests, simulations, and the demo as a test of real daemons
+test: may-create-namespaces unit-test ## unit tests, simulations, and the demo as a test of real daemons
 	Integration/demo.py .build/debug
 	@echo
 	@echo "The unit tests, the simulations' tests and the demo have passed."
 	@echo "Left to \`make test-all\`: the suites of real daemons, felt-web's server, container runtimes, firewalls,"
 	@echo "and leasectl's usage errors. It takes several times as long, and installs runtimes, firewalls and a browser."
 
-test-all: test-deps build build-tests ## the unit and integration tests; installs runtimes, firewalls and a browser
+test-all: may-create-namespaces test-deps build build-tests ## the unit and integration tests; installs runtimes, firewalls and a browser
 	$(call TESTS,unit-test integration-test $(REST))
 
 # Builds only what it shows. `make test` reuses all of it.
 DEMO = .build
-demo: deps ## three machines in network namespaces
+demo: may-create-namespaces deps ## three machines in network namespaces
 	@echo "Building feltd and leasectl. On two cores this takes about nine minutes."
 	@FELT_BUILD=demo $(SWIFT_DEBUG) --scratch-path $(DEMO)
 	Integration/demo.py $(DEMO)/debug

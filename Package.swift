@@ -30,8 +30,8 @@ let partialBuild = Context.environment["FELT_BUILD"].map { name in
     return build
 }
 let hasWebServer = partialBuild?.programs.contains("felt-web") ?? true
-/// `make arm64-test` indexes only the tests, into this folder, because SwiftPM needs that.
-let crossIndex = Context.environment["FELT_CROSS_INDEX"]
+/// The make targets index only the tests, into this folder, because SwiftPM needs that.
+let testIndex = Context.environment["FELT_TEST_INDEX"]
 
 let webServer: [Package.Dependency] = [
     .package(url: "https://github.com/apple/swift-http-types", exact: "1.8.0", traits: []),
@@ -276,7 +276,7 @@ for target in package.targets where target.type != .system && target.name != "CL
     if optimised.contains(target.name) {
         target.swiftSettings?.append(.unsafeFlags(["-O"], .when(configuration: .debug)))
     }
-    if let crossIndex, target.type == .test {
-        target.swiftSettings?.append(.unsafeFlags(["-index-store-path", crossIndex, "-index-ignore-system-modules"]))
+    if let testIndex, target.type == .test {
+        target.swiftSettings?.append(.unsafeFlags(["-index-store-path", testIndex, "-index-ignore-system-modules"]))
     }
 }

@@ -14,8 +14,9 @@ lint-deps:
 lint: lint-swift lint-scripts lint-warnings ## checks the formatting and the scripts, and fails on a compiler's warning
 
 # In its own folder, because other flags would make the next `make test` compile everything again.
+lint-warnings: SCRATCH = .build/lint
 lint-warnings: deps
-	FELT_WARNINGS_ARE_ERRORS=1 $(SWIFT_DEBUG) --build-tests --scratch-path .build/lint
+	FELT_WARNINGS_ARE_ERRORS=1 $(SWIFT_DEBUG) --build-tests --scratch-path $(SCRATCH)
 
 lint-swift:
 	swift format lint --strict --recursive $(SOURCES)

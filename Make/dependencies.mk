@@ -1,6 +1,6 @@
 # Installs what the build and the tests need.
 
-.PHONY: deps lab-deps test-deps ci-deps
+.PHONY: may-create-namespaces deps lab-deps test-deps ci-deps
 
 PACKAGES = libmnl-dev libsqlite3-dev pkg-config iproute2 iputils-ping nftables sqlite3 util-linux coreutils gcc python3 \
     dnsmasq-base socat
@@ -15,6 +15,12 @@ TEST_PACKAGES = $(PACKAGES) $(LAB_PACKAGES) $(CONTAINER_PACKAGES) chromium fonts
 
 # Whether these packages are installed. `dpkg -s` also lists removed packages.
 INSTALLED = ! dpkg-query -W -f='$${db:Status-Status}\n' $(1) 2>&1 | grep -qvx installed
+
+# Comes before a build of many minutes. Writing a network's setting needs CAP_NET_ADMIN and a writable /proc/sys.
+may-create-namespaces:
+	$(if $(filter 0,$(shell id -u)),,$(error `make $(MAKECMDGOALS)` creates network namespaces: run it as root))
+	$(if $(shell unshare --net --mount sh -c 'echo 1 >/proc/sys/net/ipv4/ip_forward && echo yes' 2>/dev/null),, \
+	    $(error root may not set up network namespaces here: start the container with --privileged, or use a virtual machine))
 
 # Runs apt-get only if a package is missing.
 deps:
@@ -38,6 +44,7 @@ test-deps:
 	    apt-get update -qq && \
 	    RUNLEVEL=1 DEBIAN_FRONTEND=noninteractive apt-get install -y -qq --no-install-recommends $(TEST_PACKAGES); }
 	@[ -d .build/resolved/usr ] || .ci/unpack-resolved .build/resolved
+	@[ -x .build/docker/bin/docker-compose ] || Integration/Containers/unpack-debian trixie .build/docker docker
 
 # Everything that .ci/run installs, so that its steps can run side by side.
 ci-deps: deps test-deps chaos-deps lint-deps busy-machine-deps

@@ -3,7 +3,7 @@
 .PHONY: build-tests build-unit-tests debug-feltd debug-leasectl test-rest unit-test integration-test fresh-seeds \
     wireguard-test former-programs former-release-test newest-runtimes-test application-deps applications-test \
     device-programs-test firewall-programs-test newer-firewalls-test oldest-programs-test old-nft-sample new-nft-test \
-    newest-nft-test arm64-test runtimes crash-test sanitize
+    old-docker-test newest-nft-test arm64-test runtimes crash-test sanitize
 
 # For runs with the release programs. This leaves out felt-web and its HTTP server.
 build-tests: deps
@@ -78,10 +78,17 @@ former-release-test: test-deps build build-tests former-programs
 	        $(SWIFT_OPTIMISED) $${object:+-Xlinker $$object} --product $$program || exit; \
 	    done
 
-# Runs the tests of container runtimes with what Debian lacks, or has in an old version: Nomad, Compose, and a podman of
+# Runs the tests of container runtimes with what Debian lacks, or has in an old version: Nomad, and a podman of
 # this year. conda-forge has them (micromamba).
 newest-runtimes-test: test-deps build build-tests runtimes
 	FELT_RUNTIME_KIND=podman FELT_RUNTIMES=$(CURDIR)/.build/runtimes/bin $(call TESTS,$@)
+
+# The suites of Docker with Debian 12's own, 20.10. All other targets use that of Debian 13.
+old-docker-test: test-deps build build-tests
+	mkdir -p .build/old-docker
+	ln -sf /usr/sbin/dockerd $(CURDIR)/.build/docker/bin/docker-compose .build/old-docker/
+	FELT_RUNTIME_KIND=docker FELT_RUNTIMES=$(CURDIR)/.build/old-docker $(call TESTS,test-all,/RuntimeTests /ComposeTests \
+	    /DockerSurpriseTests /NameWatcherTests /AccessTests /Firewall\w*Tests /DeviceRuntimeTests)
 
 # Real applications through a power cut, with Debian's Docker and with Docker 28, and Kubernetes with its pods on Felt.
 # Also the guide's recipes, and all tests of runtimes with the newest podman.

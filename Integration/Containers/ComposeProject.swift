@@ -1,7 +1,7 @@
 internal import ControlAPI
 import Testing
 
-/// A project of the real Compose, which FELT_RUNTIMES has. Its services run busybox unless the test says otherwise.
+/// A project of the real Compose. Its services run busybox unless the test says otherwise.
 struct ComposeProject {
     let docker: ContainerRuntime
     let name: String
@@ -44,6 +44,13 @@ extension ContainerRuntime {
         try docker.mustRun(["import", "--change", #"CMD ["/bin/sleep", "3600"]"#, "\(root).tar", "busybox"])
         for image in ["nginx", "redis"] { try docker.mustRun(["tag", "busybox", image]) }
         return docker
+    }
+
+    /// Makes `docker compose` work on this machine.
+    func addComposePlugin() throws {
+        let script =
+            #"mkdir -p "$DOCKER_CONFIG/cli-plugins"; ln -s "$(command -v docker-compose)" "$DOCKER_CONFIG/cli-plugins""#
+        try machine.mustRun(["sh", "-euc", script])
     }
 
     /// The version of dockerd.

@@ -5,7 +5,7 @@ import Testing
 
 extension Integration {
     /// The real Compose on one machine, and a pod called db on another.
-    @Suite(.serialized, .needs(.runtimes, .programs("docker-compose", from: .newestRuntimes))) struct ComposeTests {
+    @Suite(.serialized, .needs(.runtimes)) struct ComposeTests {
         private struct Site {
             let lab: Lab
             let resolvers: Resolvers

@@ -2,6 +2,15 @@ internal import ControlAPI
 internal import FoundationEssentials
 internal import Glibc
 
+/// The folders that precede the system's in PATH: FELT_RUNTIMES, and Debian 13's Docker unless that has another.
+let runtimeFolders: [String] = {
+    let chosen = getenv("FELT_RUNTIMES").map { [String(cString: $0)] } ?? []
+    return otherProgram("dockerd") == nil ? chosen + [stockDockerFolder] : chosen
+}()
+
+/// Debian 13's Docker and Compose, which `make test-deps` unpacks.
+let stockDockerFolder = "\(DocumentationPage.packageFolder)/.build/docker/bin"
+
 /// The path of a program in FELT_RUNTIMES, a folder with older or newer programs than Debian's. Nil if it is not there.
 func otherProgram(_ name: String) -> String? {
     getenv("FELT_RUNTIMES").map { "\(String(cString: $0))/\(name)" }.flatMap { fileExists($0) ? $0 : nil }

@@ -58,11 +58,12 @@ final class Machine {
         ["nsenter", "--target", pid, "--mount", "--net", "--pid", "--wd=/"] + arguments
     }
 
-    /// Finds the programs under test by name, before all others. Then those in FELT_RUNTIMES, a folder with newer
-    /// container runtimes than Debian's.
+    /// Finds the programs under test by name, before all others. Then those in `runtimeFolders`.
     var environment: [String: String] {
-        let newest = getenv("FELT_RUNTIMES").map { ":" + String(cString: $0) } ?? ""
-        return ["PATH": "\(Binaries.folder)\(newest):/usr/sbin:/usr/bin:/sbin:/bin", "HOME": "/root"]
+        let folders = ([Binaries.folder] + runtimeFolders).joined(separator: ":")
+        return [
+            "PATH": "\(folders):/usr/sbin:/usr/bin:/sbin:/bin", "HOME": "/root", "DOCKER_CONFIG": "/run/docker-client",
+        ]
     }
 
     func run(

@@ -18,7 +18,8 @@ extension Need {
     // MARK: Other software
 
     static let runtimes = programs(
-        "dockerd", "podman", "lxd", "systemd-nspawn", "busybox", "/usr/lib/cni/bridge", from: .testAll)
+        "\(stockDockerFolder)/dockerd", "podman", "lxd", "systemd-nspawn", "busybox", "/usr/lib/cni/bridge",
+        from: .testAll)
     static let firewalls = programs("ufw", "firewalld", "dbus-daemon", from: .testAll)
     static let browser = programs("chromium", from: .testAll)
     static let promtool = programs("promtool", from: .testAll)

@@ -40,7 +40,7 @@ final class BackgroundProcess {
     fileprivate init(
         _ arguments: [String], _ environment: [String: String], output: Int32, errors: Int32, log: String
     ) throws {
-        let others = getenv("FELT_RUNTIMES").map { String(cString: $0) + ":" } ?? ""
+        let others = runtimeFolders.map { $0 + ":" }.joined()
         var variables = [
             "PATH": others + "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin", "LC_ALL": "C",
         ]

@@ -20,6 +20,8 @@ package struct FirewallKeeper {
     private var checked: [IPFamily: (plan: FirewallPlan, interfaces: Interfaces)] = [:]
     /// The families in which unwanted rules of an earlier instance have been looked for.
     private var swept: Set<IPFamily> = []
+    /// Whether `leasectl network` has chosen the options of one of Docker's bridges. See `DockerIsolation`.
+    package var isOwnDockerBridge: @Sendable (String) -> Bool = { _ in false }
     /// What is weaker than planned although the last check succeeded.
     package private(set) var note: String?
     /// Names a rule of the owner's that Felt's rules cannot stand behind, and the fix.
@@ -199,6 +201,12 @@ package struct FirewallKeeper {
                 return !interfaces.closed.isEmpty
             }
         }
+        if family == .v4 {
+            attempt {
+                let isolation = try DockerIsolation(on: interfaces, isOpenedByFelt: isOwnDockerBridge)
+                return try isolation.keep(in: plan.runtimes.identity, of: instance)
+            }
+        }
         if plan.keepsRuntimes {
             if let current = others.tables, ipv4?.problem == nil {
                 let wanted = plan.runtimes.wanted(
@@ -252,6 +260,7 @@ package struct FirewallKeeper {
         if network == nil, others.usesTables { networks = try IPTables.read().networks }
         var found = try NameDiversion.remove(network, of: instance, dryRun: dryRun)
         found += try AccessTableKeeper.clean(network, of: instance, dryRun: dryRun)
+        found += try DockerIsolation.remove(network, of: instance, dryRun: dryRun)
         found += try cleanIPv6(network, ipv6Network, of: instance, dryRun: dryRun)
         for network in networks {
             found += try RuntimeRules(network: network, devices: devices).remove(among: others, dryRun: dryRun)

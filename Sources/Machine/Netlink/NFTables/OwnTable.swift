@@ -5,6 +5,8 @@ package enum OwnTable: Hashable, Sendable {
     case names
     /// The allow rules, or the barrier that stands in for them.
     case access
+    /// Keeps Docker's networks apart.
+    case docker
 
     /// - Parameter prefix: the name of an instance's traffic table. That of the unnamed instance covers all instances.
     package init?(_ table: FirewallTable, of prefix: String = "felt") {
@@ -14,6 +16,7 @@ package enum OwnTable: Hashable, Sendable {
         case FirewallTable.ipv4, FirewallTable.ipv6: self = .traffic
         case FirewallTable.bothFamilies where name.hasSuffix("-names"): self = .names
         case FirewallTable.bothFamilies where name.contains("-access."): self = .access
+        case FirewallTable.bothFamilies where name.contains("-docker."): self = .docker
         default: return nil
         }
     }

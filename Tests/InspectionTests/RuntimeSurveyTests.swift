@@ -60,6 +60,26 @@ import Testing
         }
     }
 
+    @Test(arguments: [("203.0.113.9", true), ("10.77.9.2", false)])
+    func `a container outside the cluster's range is healthy while its address is routed to a current bridge`(
+        address: String, isOwners: Bool
+    ) throws {
+        let space = root.split(separator: "/").joined()
+        defer { _ = try? shell("ip netns delete \(space)") }
+        try inPrivateNamespace {
+            MadeNetwork(runtime: "incus", name: "felt0").remember(beside: database)
+            try addBridge("felt0", "10.77.3.1/24")
+            try shell(
+                "ip netns add \(space) && ip link add web up master felt0 type veth peer name eth0 netns \(space)")
+            try shell("ip -n \(space) link set eth0 up && ip -n \(space) address add \(address)/32 dev eth0")
+            #expect(try survey().strandedContainers.count == 1)
+            try shell("ip route add \(address) dev felt0")
+            #expect(try survey().strandedContainers.isEmpty == isOwners)
+            try shell("ip address add 10.244.1.1/24 dev felt0 && ip address delete 10.77.3.1/24 dev felt0")
+            #expect(try survey().strandedContainers.count == 1)
+        }
+    }
+
     @Test(arguments: ["10.77.3.0/24", "10.244.1.0/24"])
     func `a CNI bridge counts only if its configuration has this machine's subnet`(range: String) throws {
         let plugin = #"{"bridge": "cni0", "ipam": {"ranges": [[{"subnet": "\#(range)"}]]}}"#

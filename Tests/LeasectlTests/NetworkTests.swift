@@ -194,6 +194,54 @@ import Testing
         #expect(try run([]).status == 0)
     }
 
+    @Test(arguments: [
+        ("20.10.24", "12ab", false), ("24.0.6", "12ab", false), ("24.0.7", "12ab", true), ("26.1.5", "12", true),
+        ("26.1.5", "felt", false), ("26.1.5", "34cd", false),
+    ])
+    func `an outdated network of the same subnet stays only if Docker would refuse to reconnect a container`(
+        version: String, mode: String, isKept: Bool
+    ) throws {
+        try docker(
+            """
+            'network inspect') echo '[{"Id": "12ab", "Labels": {"felt.lease": "10.244.7.1/24 mtu 1450 nat true"}}]';;
+            'ps --all') echo web;;
+            'inspect --format') echo \(mode);;
+            'version --format') echo \(version);;
+            """)
+        let fitted = try run([])
+        #expect(fitted.status == 0, "\(fitted)")
+        #expect(fitted.errors.contains("--force") == isKept, "\(fitted)")
+        #expect(read("calls").contains("network disconnect") == !isKept)
+        #expect(try run(["--force"]).status == 0)
+        #expect(read("calls").contains("network disconnect"))
+    }
+
+    @Test func `a network that Docker refuses with IPv6 gets IPv4, until something changes`() throws {
+        try write(read("subnet.env") + "FLANNEL_IPV6_SUBNET=fd00:7::1/64\n", to: "subnet.env")
+        let others = """
+            \(Self.withNftables)
+            'ps --all') echo web;;
+            'inspect --format') echo 0123456789ab ip6=fd00:9::5;;
+            'version --format') cat \(folder)/version;;
+            'network create' | 'network connect') case "$*" in *--ipv6* | *--ip6*) echo 'no forwarding'; exit 1;; esac;;
+            """
+        try write("29.7.2", to: "version")
+        try docker(Self.network(7) + others)
+        let first = try run([])
+        #expect(first.status == 0, "\(first)")
+        #expect(first.errors.contains(#""ip-forward": false"#))
+        #expect(read("calls").hasSuffix("network connect felt web\n"))
+
+        let refusal = try #require(read("calls").firstMatch(of: /felt.ipv6-refused=(.*) felt\n/)).1
+        let labels = #"nat false ipv6 fd00:7::/64", "felt.ipv6-refused": "\#(refusal)"#
+        let network = Self.network(7, options: #""com.docker.network.bridge.gateway_mode_ipv4": "nat-unprotected""#)
+        try docker(network.replacing("nat false", with: labels) + others)
+        #expect(try run([]).output.contains(" unchanged"))
+        #expect(try run(["--force"]).output.contains(" changed"))
+        try write("30.0.0", to: "version")
+        #expect(try run([]).output.contains(" changed"))
+    }
+
     @Test(arguments: [(20, false), (29, true)])
     func `daemon.json keeps its other settings, and gets only options that this Docker knows`(
         release: Int, hasOptions: Bool

@@ -40,6 +40,8 @@ package struct MachineSurvey: Sendable {
     package var names: Names?
     /// A folder whose proc/sys precedes the kernel's own settings, and below which the runtimes' files are read.
     package var root = ""
+    /// The folder with feltd's own subnet.env.
+    package var runDirectory: String?
 
     private static let maxLookups = 64
     /// RTPROT_KERNEL.
@@ -85,15 +87,24 @@ package struct MachineSurvey: Sendable {
         let own = attached.filter { ownSubnet?.contains($0.address) == true }
         let misled = try own.misled(links, &socket)
         facts.containers = attached.map(\.container)
-        facts.strandedContainers = attached.stranded(outside: ownSubnet).map(\.container)
+        facts.formerBridges = Self.bridges(of: owners, outside: network, links, addresses)
+        for container in attached.stranded(outside: ownSubnet) {
+            // The owner may route an address of another range, such as a public one, to a container.
+            let isOwners =
+                !network.contains(container.address) && !facts.formerBridges.contains { $0.name == container.device }
+            if isOwners, try socket.lookup(.v4(container.address))?.interfaceIndex == container.routedDevice {
+                continue
+            }
+            facts.strandedContainers.append(container.container)
+        }
         facts.misledContainers = misled.map(\.container)
         facts.unroutedContainers = try misled.unrouted(&socket).map(\.container)
         var way = Set(own.map(\.device) + links.filter { tunnels.contains($0.index) }.map(\.name))
         if usesPlainRoutes, let underlay { way.insert(underlay.name) }
         facts.unforwardedInterfaces = way.filter { Forwarding(of: $0) == .off }.sorted()
         guard let ownSubnet else { return }
-        facts.formerBridges = Self.bridges(of: owners, outside: network, links, addresses)
         facts.coveredPool = coveredPool(ownSubnet, links)
+        readBacklog(ownSubnet, links, into: &facts)
         // Docker's internal networks are read only if they could excuse a container, because that is slow.
         if !misled.isEmpty || own.contains(where: { facts.unforwardedInterfaces.contains($0.device) }) {
             facts.closedNetworks = (try? IsolatedNetworks.read(in: AnyIPBlock(ownSubnet)).subnets) ?? []
@@ -152,6 +163,21 @@ package struct MachineSurvey: Sendable {
             guard let block = blocks.first, !blocks.contains(where: { network.contains($0) }) else { return nil }
             return MachineFacts.FormerBridge(name: link.name, block: block, owner: owner)
         }
+    }
+
+    private func readBacklog(_ subnet: IPv4Block, _ links: [Link], into facts: inout MachineFacts) {
+        guard let backlog = NetworkBacklog(beside: database) else { return }
+        let disconnected = backlog.runningOutside(subnet)
+        if !disconnected.isEmpty { facts.disconnectedContainers = backlog.reconnection(of: disconnected) }
+        guard !backlog.keptFor.isEmpty, let runDirectory else { return }
+        let name = backlog.network.name
+        let lease = EnvironmentFile.variables(in: Self.text(runDirectory + "/subnet.env"))
+        guard let mtu = lease["FLANNEL_MTU"].flatMap({ UInt32($0) }), let kept = backlog.keptMTU, kept > mtu,
+            links.contains(where: { $0.name == MadeNetwork.dockerBridge(of: name) })
+        else { return }
+        facts.oversizedNetwork = ContainerRepair(
+            what: "\(name) has the MTU \(kept) instead of \(mtu); Docker would not reconnect \(backlog.keptFor.titles)",
+            fix: backlog.replacement)
     }
 
     private func coveredPool(_ subnet: IPv4Block, _ links: [Link]) -> MachineFacts.CoveredPool? {

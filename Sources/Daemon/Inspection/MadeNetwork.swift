@@ -4,7 +4,7 @@ internal import Glibc
 internal import POSIX
 
 /// The network that `leasectl network` has made. A file beside the database names it, so that doctor can miss it.
-package struct MadeNetwork: Equatable, Sendable {
+package struct MadeNetwork: Codable, Equatable, Sendable {
     package let runtime: String
     package let name: String
 
@@ -26,6 +26,15 @@ package struct MadeNetwork: Equatable, Sendable {
 
     /// The bridge of the Docker network with this name.
     package static func dockerBridge(of name: String) -> String { "\(name.prefix(14))0" }
+
+    /// The command that brings it up to date.
+    package var command: Wording { "\(.leasectl) network \(runtime) --name \(name.asShellWord)" }
+
+    /// Whether `leasectl network` has chosen the options of this bridge of Docker's. --compose does that for all.
+    package static func hasConfigured(_ bridge: String, beside database: String) -> Bool {
+        guard let made = MadeNetwork(beside: database) else { return !ComposePool(beside: database).subnets.isEmpty }
+        return made.runtime == "docker" && bridge == dockerBridge(of: made.name)
+    }
 
     /// Does nothing for a user who may not write there.
     package func remember(beside database: String) {

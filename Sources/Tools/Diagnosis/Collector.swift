@@ -77,6 +77,7 @@ package struct Collector {
         }
         var survey = MachineSurvey(network: facts.network, instance: instance, database: facts.store.path)
         survey.root = files.root
+        survey.runDirectory = Files.parent(of: nameFiles.server)
         survey.underlay = wanted.map { ($0.underlay.name, $0.underlay.address) }
         readKernel(&facts, survey, vni: wanted?.device?.vni)
         readFlannelLease(&facts)
@@ -91,6 +92,7 @@ package struct Collector {
         {
             facts.missingNetwork = made
         }
+        if facts.store.isReadable { facts.dockerNetworkFix = dockerNetworkFix }
         let isWriting = (facts.status?.store.writingSeconds ?? 0) >= 1
         facts.site = Site(
             leases: facts.leases, database: facts.store.isReadable && !isWriting ? facts.store.path : nil,
@@ -181,6 +183,12 @@ package struct Collector {
             return try StoredCluster(database: database).dataplane(of: instance)
         }
         return try connect().call(ControlMethods.dataplane, LeaseSelection())
+    }
+
+    private var dockerNetworkFix: Fix? {
+        if let backlog = NetworkBacklog(beside: database), !backlog.keptFor.isEmpty { return backlog.replacement }
+        guard let made = MadeNetwork(beside: database), made.runtime == "docker" else { return nil }
+        return .run(made.command, note: "if it cannot update the network, it says what to do")
     }
 
     private func readFlannelLease(_ facts: inout Facts) {

@@ -290,6 +290,8 @@ package struct Facts: Sendable {
     var cutContainers: [IPv4Address] = []
     /// The network of `leasectl network`, if its runtime no longer has it.
     var missingNetwork: MadeNetwork?
+    /// Updates the Docker network that `leasectl network` made. Nil if there is none.
+    var dockerNetworkFix: Fix?
     /// Bridges with ports that are down or have no address.
     var idleBridges: [String] = []
     /// The effective rp_filter of each device.

@@ -42,6 +42,11 @@ struct FirewallDrop: Equatable {
                     "\(.leasectl) list -o wide", note: "a sender with another address needs feltd --allow-from ADDRESS")
             }
         }
+        // Docker rewrites its table. It passes the peers' packets once the network has the right gateway mode.
+        if drops.contains(where: \.isInDockersTable) {
+            return facts.dockerNetworkFix
+                ?? .run("\(.leasectl) network docker", note: "with --compose, restart Docker and recreate the projects")
+        }
         // A rule at the end would not help, and one at the top would override the owner's other rules.
         if drops.contains(where: \.isOwnersUFWRule) {
             return .byHand(
@@ -193,8 +198,9 @@ struct FirewallDrop: Equatable {
     var ownTable: OwnTable? { FirewallTable(familyName: family, name: table).flatMap { OwnTable($0) } }
 
     /// Whether a container runtime has written the rule.
-    var isGenerated: Bool { guardsOneContainer || isIPTables && RuntimeChains.contain(name) }
+    var isGenerated: Bool { isInDockersTable || guardsOneContainer || isIPTables && RuntimeChains.contain(name) }
 
+    private var isInDockersTable: Bool { table == DockerIsolation.dockerTable }
     private var isFirewalld: Bool { table == "firewalld" }
     private var isUFW: Bool { table == "filter" && name.hasPrefix("ufw") }
     private var isOwnersUFWRule: Bool { isUFW && ["ufw-user-", "ufw6-user-"].contains(where: name.hasPrefix) }

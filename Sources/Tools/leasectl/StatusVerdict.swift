@@ -77,6 +77,8 @@ struct StatusVerdict {
         // Its details name the cause.
         case .overBudget: nil
         case .departed: problem.fix
+        case .containersDisconnected: status.disconnectedContainers?.fix
+        case .networkMTU: status.oversizedNetwork?.fix
         default: problem.hasCheck ? .doctor : problem.fix
         }
     }
@@ -92,6 +94,8 @@ struct StatusVerdict {
             case .unenforced: failures.filter { $0.subject == .access }.map(\.message)
             case .dataplane: failures.filter { $0.subject != .access }.map { "\($0.subject): \($0.message)" }
             case .overBudget: [status.uplink?.excess?.words]
+            case .containersDisconnected: [status.disconnectedContainers?.what]
+            case .networkMTU: [status.oversizedNetwork?.what]
             case .guestsUnserved: [guests?.problem]
             case .guestSuspended: [guests.map { "suspended after a restore: \($0.suspended.listed(8))" }]
             case .clientOutdated: [guests.map { "these need a new configuration: \($0.outdatedClients.listed(8))" }]

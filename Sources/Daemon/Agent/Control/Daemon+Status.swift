@@ -19,6 +19,8 @@ extension Daemon {
         facts.firewallProblems = connections.problems(at: clock.now)
         var status = view.status
         if !edited.isEmpty { status.settingWarnings = (status.settingWarnings ?? []) + edited }
+        status.disconnectedContainers = facts.disconnectedContainers
+        status.oversizedNetwork = facts.oversizedNetwork
         facts.status = status
         facts.ownAddresses = (gossip.ledger?.own ?? context.firstRecord).endpoints.map(\.address)
         status.codes = ProblemList(facts.problems)
@@ -67,6 +69,7 @@ extension Daemon {
         let configuration = context.configuration
         var survey = MachineSurvey(
             network: ledger.pool.network, instance: configuration.instance, database: context.storePath)
+        survey.runDirectory = configuration.runDirectory
         survey.ownSubnet = ledger.heldClaim?.subnet
         survey.ipv6Subnet = survey.ownSubnet.flatMap { routing.usableIPv6Pool(gossip)?.subnet(beside: $0) }
         let silent = ledger.table.all.filter { gossip.members[$0.nodeID]?.liveness == .unreachable }

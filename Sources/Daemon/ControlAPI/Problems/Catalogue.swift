@@ -289,6 +289,13 @@ extension Problem {
     package static let containersStale = Problem(
         "containers-stale", .report(29, .failure), "has containers in a subnet that it does not hold",
         fix: .byHand("take the subnet back, or restart them"))
+    package static let containersDisconnected = Problem(
+        "containers-disconnected", .report(54, .failure),
+        "runs containers that `leasectl network` could not reconnect",
+        fix: .byHand("recreate them with the command that `status` prints"))
+    package static let networkMTU = Problem(
+        "network-mtu", .report(55, .warning), "has kept a Docker network whose MTU is too large",
+        fix: .byHand("`leasectl network docker --force`, then recreate the containers that it lists"))
     package static let containersCut = Problem(
         "containers-cut", .report(30, .failure),
         "has no route to its containers: their bridge is down or gone, or has lost its address or its route",
@@ -464,6 +471,6 @@ extension Problem {
         .namesLabelShared, .notSparing, .meteredEarlierRelease, .meteredPeerBusy, .guests, .guestsUnserved,
         .guestSuspended, .clientOutdated, .deviceSilent, .deviceMoved, .deviceUnforwarded, .guestAddressTaken,
         .deviceBlocked, .overBudget,
-        .namesServiceShared, .composePoolCovered,
+        .namesServiceShared, .composePoolCovered, .containersDisconnected, .networkMTU,
     ]
 }

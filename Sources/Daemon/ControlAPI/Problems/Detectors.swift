@@ -54,6 +54,7 @@ package enum Detectors {
         accessWaiting, split, gossipVersion, notSparing, overBudget,
         guestsUnserved, guestSuspended, clientOutdated, deviceMoved, deviceUnforwarded, deviceSilent, namesNotDiverted,
         namesSkipped, names, namesServiceShared, composePoolCovered, settingFatal, checksumErrors,
+        containersDisconnected, networkMTU,
     ]
 
     // MARK: Membership
@@ -159,6 +160,8 @@ package enum Detectors {
         .connectionsRefused, if: { $0.firewallProblems.contains(.connectionsRefused) })
     package static let ruleSkipped = Detector(.ruleSkipped, one: { $0.notes.first { $0.subject == .iptables } })
     package static let containersStale = Detector(.containersStale, all: { $0.strandedContainers })
+    package static let containersDisconnected = Detector(.containersDisconnected, one: { $0.disconnectedContainers })
+    package static let networkMTU = Detector(.networkMTU, one: { $0.oversizedNetwork })
     package static let containersCut = Detector(.containersCut, all: cuts)
     package static let composePoolCovered = Detector(.composePoolCovered, one: { $0.coveredPool })
     package static let hiddenSubnet = Detector(.hiddenSubnet, all: detours)

@@ -133,6 +133,10 @@ package struct MachineFacts: Sendable {
     /// Left by a move to a cluster with another range.
     package var formerBridges: [FormerBridge] = []
     package var coveredPool: CoveredPool?
+    /// Running containers that `leasectl network` has left without their network.
+    package var disconnectedContainers: ContainerRepair?
+    /// A network that `leasectl network` has kept, although its MTU is too large.
+    package var oversizedNetwork: ContainerRepair?
 
     // MARK: The store's file system
 
@@ -161,6 +165,17 @@ package struct MachineFacts: Sendable {
 
     /// The problems that feltd reports. A problem is left out if its cause is reported too.
     package var problems: [Problem] { Detectors.all.filter { $0.isReported(in: self) }.map(\.problem).roots }
+}
+
+/// A fault of containers that only their owner may repair.
+package struct ContainerRepair: Codable, Hashable, Sendable {
+    package let what: String
+    package let fix: Fix
+
+    package init(what: String, fix: Fix) {
+        self.what = what
+        self.fix = fix
+    }
 }
 
 extension StatusInfo {

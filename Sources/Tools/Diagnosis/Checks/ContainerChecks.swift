@@ -5,7 +5,21 @@ internal import Inspection
 /// Faults between an application and this machine's kernel: in a runtime's networks, and in a container's own routes and
 /// resolver.
 enum ContainerChecks {
-    static func routes(_ facts: Facts) -> [Finding] { formerBridges(facts) + coveredPool(facts) + ownRoutes(facts) }
+    static func routes(_ facts: Facts) -> [Finding] {
+        formerBridges(facts) + backlog(facts) + coveredPool(facts) + ownRoutes(facts)
+    }
+
+    private static func backlog(_ facts: Facts) -> [Finding] {
+        let disconnected = facts.evidence(of: Detectors.containersDisconnected).map {
+            Finding(
+                .containersDisconnected, what: "containers run \($0.what.shown)",
+                why: "The other machines do not reach them, and their published ports may be closed.", fix: $0.fix)
+        }
+        let oversized = facts.evidence(of: Detectors.networkMTU).map {
+            Finding(.networkMTU, what: $0.what.shown, why: "Its containers' largest packets may be lost.", fix: $0.fix)
+        }
+        return disconnected + oversized
+    }
 
     /// `OverlapChecks` finds the bridges with another subnet of the cluster's own network.
     private static func formerBridges(_ facts: Facts) -> [Finding] {
@@ -13,7 +27,7 @@ enum ContainerChecks {
             let fix: Fix
             switch bridge.owner {
             case .network(let runtime, let name):
-                fix = .run("\(.leasectl) network \(runtime) --name \(name.asShellWord)")
+                fix = .run(MadeNetwork(runtime: runtime, name: name).command)
             case .compose:
                 fix = .run("\(.leasectl) network docker", note: "then restart Docker and recreate the projects")
             case .cni:

@@ -61,7 +61,7 @@ enum IPv6Checks {
                 return Finding(
                     .ipv6Bridge, subject: bridge, what: "\(bridge) has no address of this machine's IPv6 subnet",
                     why: "Its containers have only IPv4.",
-                    fix: runtime.map { Fix.run("\(.leasectl) network \($0)") }
+                    fix: facts.dockerNetworkFix ?? runtime.map { Fix.run("\(.leasectl) network \($0)") }
                         ?? .byHand(
                             "restart its containers, if CNI sets them up; otherwise run: \(.leasectl) network RUNTIME"))
             }

@@ -19,6 +19,8 @@ struct AttachedContainer: Equatable {
     var device: String?
     /// Only an address that stays the same at every start.
     var ipv6Address: IPv6Address?
+    /// Whether Docker would connect it to no new network.
+    var isBound = false
 
     var projectOption: [String] { project.map { ["--project", $0] } ?? [] }
 

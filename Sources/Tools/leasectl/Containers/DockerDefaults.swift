@@ -109,7 +109,8 @@ struct DockerDefaults {
     ///   - release: dockerd's major version. dockerd does not start with an option that it does not know.
     ///   - present: the address of docker0, with its length.
     func text(
-        for lease: LeaseVariables, release: Int, isFirewallOfNftables: Bool, dockerBridge present: String?
+        for lease: LeaseVariables, release: Int, isFirewallOfNftables: Bool, refusesIPv6: Bool,
+        dockerBridge present: String?
     ) throws -> String {
         let length = Self.networkLength(in: lease.subnet)
         guard length <= 29 else {
@@ -134,7 +135,7 @@ struct DockerDefaults {
             settings["bip"] = .string(present ?? "172.17.0.1/16")
         }
         // Earlier releases of Docker cannot divide an IPv6 pool.
-        let ipv6 = release >= 27 ? lease.ipv6Subnet : nil
+        let ipv6 = release >= 27 && !refusesIPv6 ? lease.ipv6Subnet : nil
         let hadIPv6 =
             try otherPools(than: lease) == nil
             && settings["default-address-pools"]?.elements.last?["base"]?.string?.hasSuffix("/64") == true

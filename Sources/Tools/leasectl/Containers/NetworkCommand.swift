@@ -15,6 +15,9 @@ struct NetworkCommand: ParsableCommand {
             containers, keeping the host part of each address. Incus and LXD containers must then be restarted, and \
             the command lists them. Their host part may change unless they set ipv4.address.
 
+            Docker cannot reconnect a container that was started with the network's ID, as many Compose services \
+            are. The network then stays until the subnet changes, and the command prints how to replace it.
+
             With --compose, Docker instead gives each Compose project a part of the machine's subnet, and the Compose \
             files stay unchanged. This edits Docker's daemon.json, so restart Docker afterwards. Later runs do not \
             need --compose.
@@ -38,6 +41,8 @@ struct NetworkCommand: ParsableCommand {
     var daemonFile = ComposePool.usualDaemonFile
     @Flag(name: [.long, .customLong("print")], help: "Only print what would be done.")
     var dryRun = false
+    @Flag(help: "Replace an outdated network even if containers must then be recreated, and try IPv6 again.")
+    var force = false
 
     func validate() throws {
         if compose, runtime != .docker { throw ValidationError("--compose is for docker; leave it out") }
@@ -77,7 +82,7 @@ struct NetworkCommand: ParsableCommand {
     /// - Returns: nil for a dry run.
     private func fitNetwork(to lease: LeaseVariables) throws -> Outcome? {
         let usual = options.instance.name.map { "felt-\($0)" } ?? (runtime.isLikeDocker ? "felt" : "felt0")
-        let network = try RuntimeNetwork(runtime: runtime, name: name ?? usual, lease: lease)
+        let network = try RuntimeNetwork(runtime: runtime, name: name ?? usual, lease: lease, daemonFile: daemonFile)
         var result = Result(
             runtime: runtime.rawValue, network: network.name, subnet: "\(lease.subnet)",
             ipv6Subnet: network.ipv6Subnet?.description)
@@ -91,8 +96,22 @@ struct NetworkCommand: ParsableCommand {
         var steps: [RuntimeNetwork.Step]
         var (outdated, keepsSubnet): ([AttachedContainer], Bool) = ([], false)
         var pinned: [String] = []
-        switch try network.presence() {
+        var backlog = NetworkBacklog(network: MadeNetwork(runtime: runtime.rawValue, name: network.name))
+        switch try network.presence(isForced: force) {
         case .fitting: steps = network.connecting(containers)
+        case .withoutIPv6:
+            Console.note("the containers have only IPv4: \(network.ipv6Advice)")
+            result.ipv6Subnet = nil
+            steps = network.connecting(containers).map(\.withoutIPv6)
+        case .bound(let names, let mtu, let hasIPv6):
+            backlog.keptFor = names.map { network.backlogEntry(for: $0, isBound: true) }
+            backlog.keptMTU = mtu
+            result.keptFor = names
+            if !hasIPv6 { result.ipv6Subnet = nil }
+            Console.note(
+                "\(network.name) is outdated, but stays: Docker would not reconnect \(backlog.keptFor.titles). "
+                    + "To replace it, run: \(backlog.replacement.text(for: options.shell))")
+            steps = network.connecting(containers)
         case .improvable where Self.isUnattended:
             Console.note(
                 "\(network.name) stays as it is; to fit its addresses to the guests, run `leasectl network "
@@ -124,27 +143,42 @@ struct NetworkCommand: ParsableCommand {
                 result.toRestart = present.map(\.name)
             }
         }
+        result.toRecreate = containers.filter(\.isBound).map(\.name)
+        let earlier = NetworkBacklog(beside: options.database)?.runningOutside(lease.subnet) ?? []
+        backlog.disconnected =
+            earlier.filter { old in !containers.contains { $0.name == old.name } }
+            + containers.map { network.backlogEntry(for: $0.name, isBound: $0.isBound) }
+        containers.removeAll(where: \.isBound)
         if dryRun {
+            for note in recreationNotes(backlog) { Console.note(note) }
             Console.print(steps.map { $0.asShellText + "\n" }.joined())
             return nil
         }
         // Containers that an earlier run has left are connected even if the network stays.
         result.changed = result.changed || !steps.isEmpty
         try unconnected.replace(with: containers)
-        defer { try? unconnected.replace(with: containers) }
+        try? backlog.save(beside: options.database)
+        defer {
+            try? unconnected.replace(with: containers)
+            try? backlog.save(beside: options.database)
+        }
         do {
-            try carryOut(steps, &result) { connected in containers.removeAll { $0.name == connected } }
+            try carryOut(steps, on: network, &result) { name, isBound in
+                containers.removeAll { $0.name == name }
+                backlog.disconnected.removeAll { $0.name == name }
+                if isBound { backlog.disconnected.append(network.backlogEntry(for: name, isBound: true)) }
+            }
         } catch {
             network.removeLeftBridge()
             throw error
         }
-        MadeNetwork(runtime: runtime.rawValue, name: network.name).remember(beside: options.database)
+        backlog.network.remember(beside: options.database)
         if network.usesCNI { reserveAddressesOfGuests(in: network.name) }
         options.enableNames(of: runtime, explains: result.state == .made)
         let forgotten = steps.compactMap(\.container).filter {
             result.moved.contains($0.name) && network.restoreMAC(of: $0)
         }
-        var notes = notes(on: result, keepsSubnet: keepsSubnet, outdated: outdated)
+        var notes = notes(on: result, keepsSubnet: keepsSubnet, outdated: outdated) + recreationNotes(backlog)
         if !pinned.isEmpty {
             notes.append(
                 "recreate \(pinned.joined(separator: ", ")): at the next start podman 3 asks for the old --ip, and fails"
@@ -158,11 +192,19 @@ struct NetworkCommand: ParsableCommand {
         return Outcome(result: result, notes: notes, hasUnconnected: !containers.isEmpty, hasNextSteps: true)
     }
 
+    private func recreationNotes(_ backlog: NetworkBacklog) -> [String] {
+        let bound = backlog.disconnected.filter(\.isBound)
+        guard !bound.isEmpty else { return [] }
+        let command = backlog.reconnection(of: bound).fix.text(for: options.shell)
+        return ["recreate \(bound.titles), which Docker cannot connect to a new network: \(command)"]
+    }
+
     private func finish(_ outcome: Outcome) throws {
         let result = outcome.result
         try show(result)
         for note in outcome.notes { Console.note(note) }
-        if outcome.hasUnconnected || !result.toRecreate.isEmpty { throw ExitCode(Status.unhealthy) }
+        let isSurprise = !result.toRecreate.isEmpty && !force
+        if outcome.hasUnconnected || isSurprise { throw ExitCode(Status.unhealthy) }
         guard outcome.hasNextSteps, [.table, .wide].contains(options.output), !Self.isUnattended else { return }
         let nextSteps = [unitStep, result.state == .made ? containerStep(on: result.network) : nil]
         for step in nextSteps.compactMap(\.self) { Console.complain("\n\(step)\n") }
@@ -220,10 +262,11 @@ struct NetworkCommand: ParsableCommand {
 
     /// If a container cannot be connected, the others still are. After any other failure the remaining commands are
     /// shown.
-    /// - Parameter connected: called with the name of each container that is on the network now, or does not exist any
-    ///   more.
+    /// - Parameter settled: called for each container that needs no further attempt: it is on the network now, does not
+    ///   exist any more, or is bound to the previous network.
     private func carryOut(
-        _ steps: [RuntimeNetwork.Step], _ result: inout Result, connected: (String) -> Void
+        _ steps: [RuntimeNetwork.Step], on network: RuntimeNetwork, _ result: inout Result,
+        settled: (_ name: String, _ isBound: Bool) -> Void
     ) throws {
         // An interruption between removing the old network and creating the new one would leave containers without any.
         if steps.count > 1 { for number in [SIGINT, SIGTERM, SIGHUP] { signal(number, SIG_IGN) } }
@@ -236,7 +279,7 @@ struct NetworkCommand: ParsableCommand {
             if end == .exited(status: 0) {
                 if let container = step.container?.name {
                     result.moved.append(container)
-                    connected(container)
+                    settled(container, false)
                 }
                 continue
             }
@@ -245,6 +288,15 @@ struct NetworkCommand: ParsableCommand {
                 // Docker cannot disconnect a container in a restart loop while it waits to restart it.
                 steps.insert(contentsOf: [stopping.stop, step.retried], at: index)
                 steps.append(stopping.start)
+                continue
+            }
+            if step.container == nil, step.ipv4Arguments != nil {
+                Console.note("\(runtime.rawValue) refuses the network with IPv6: \(reason)")
+                Console.note("the containers get only IPv4: \(network.ipv6Advice)")
+                network.removeLeftBridge()
+                result.ipv6Subnet = nil
+                steps = steps.map(\.withoutIPv6)
+                index -= 1
                 continue
             }
             guard let container = step.container?.name else {
@@ -257,10 +309,10 @@ struct NetworkCommand: ParsableCommand {
             let isGone = reason.lowercased().contains("no such container")
             let isThere = reason.contains("already exists in network") || reason.contains("already connected")
             if isGone || isThere {
-                connected(container)
+                settled(container, false)
             } else if reason.contains("matching network mode") {
                 // Docker refers to the previous network by its ID.
-                connected(container)
+                settled(container, true)
                 result.toRecreate.append(container)
             } else {
                 Console.note("\(container) is without a network: \(reason); try `\(step.asShellText)`")
@@ -281,11 +333,15 @@ struct NetworkCommand: ParsableCommand {
     /// Makes the lease Docker's address pool.
     /// - Returns: nil for a dry run.
     private func writeDefaults(_ lease: LeaseVariables) throws -> Outcome? {
-        let version = try runtime.run(["version", "--format", "{{.Server.Version}}"]).split(separator: "\n").last ?? ""
+        let version = try runtime.serverVersion()
+        let usesNftables = try runtime.usesNftables()
+        // Every new project would fail.
+        let refusesIPv6 = usesNftables && lease.ipv6Subnet != nil && DockerIPv6.lacksForwarding(daemonFile: daemonFile)
+        if refusesIPv6 { Console.note("the containers get only IPv4: \(DockerIPv6.advice)") }
         let file = try readDefaults()
         let text = try file.text(
             for: lease, release: Int(version.prefix { $0 != "." }) ?? 0,
-            isFirewallOfNftables: try runtime.usesNftables(),
+            isFirewallOfNftables: usesNftables, refusesIPv6: refusesIPv6,
             dockerBridge: try lease.otherAddress(of: LeaseVariables.dockerBridge))
         if dryRun {
             Console.print(text)
@@ -295,7 +351,7 @@ struct NetworkCommand: ParsableCommand {
         if Array(text.utf8) != file.present {
             // dockerd does not start if an interface covers its whole pool.
             try lease.checkFree(forNetworksOf: DockerDefaults.networkLength(in: lease.subnet))
-            try file.checkRoutes(over: lease, docker: ProgramVersion(in: String(version)))
+            try file.checkRoutes(over: lease, docker: ProgramVersion(in: version))
             try Files.makeDirectories(Files.parent(of: file.place))
             if try !isForCompose(lease) || !Files.exists(file.copy) {
                 // Also if there was no file. Otherwise the next change would keep Felt's own text as the original.
@@ -350,11 +406,6 @@ struct NetworkCommand: ParsableCommand {
                 "these containers keep their old \(keepsSubnet ? "MTU" : "addresses") until "
                     + "`\(commands.sorted().joined(separator: "; "))`")
         }
-        if !result.toRecreate.isEmpty {
-            let names = result.toRecreate.joined(separator: ", ")
-            notes.append(
-                "recreate \(names): a container that was started with the old network's ID cannot be reconnected")
-        }
         return notes
     }
 
@@ -396,5 +447,7 @@ struct NetworkCommand: ParsableCommand {
         var toRestart: [String] = []
         /// Containers that have no network until they are made again.
         var toRecreate: [String] = []
+        /// Containers for whose sake an outdated network stays.
+        var keptFor: [String] = []
     }
 }

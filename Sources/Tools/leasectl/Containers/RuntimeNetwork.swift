@@ -1,77 +1,10 @@
 internal import Addressing
-import ArgumentParser
 internal import ControlAPI
 internal import Diagnosis
 internal import Glibc
 internal import Inspection
 internal import Netlink
 internal import POSIX
-
-/// A container runtime on this machine.
-enum ContainerRuntime: String, CaseIterable, ExpressibleByArgument {
-    case docker, podman, incus, lxd
-
-    /// The runtime's command. LXD's has another name, but works like Incus's.
-    var program: String { self == .lxd ? "lxc" : rawValue }
-    var isLikeDocker: Bool { self == .docker || self == .podman }
-
-    /// On a slow and busy machine, even `docker info` can take more than 15 s.
-    private static let limit = Duration.seconds(60)
-
-    /// Asks the runtime something.
-    func run(_ arguments: [String]) throws -> String {
-        guard let answer = try runUnlessTooLarge(arguments) else {
-            throw ControlError(.unhealthy, "\(program) \(arguments[0]): its answer is too large to be read")
-        }
-        return answer
-    }
-
-    /// - Returns: nil if the answer is too large to be read.
-    func runUnlessTooLarge(_ arguments: [String]) throws -> String? {
-        let (end, text) = try start([program] + arguments)
-        if end == .tooMuchOutput { return nil }
-        if let interruption = end.interruption(after: Self.limit) {
-            let advice = end == .tooLong && self != .podman ? "; restart \(rawValue)'s daemon" : ""
-            throw ControlError(.unhealthy, "\(program) \(arguments[0]) \(interruption)\(advice)")
-        }
-        guard end == .exited(status: 0) else {
-            let reason = Self.reason(in: text)
-            let advice = reason.contains("dial unix") ? "; start \(rawValue)'s daemon" : ""
-            throw ControlError(
-                .unhealthy, "\(program) \(arguments.prefix(2).joined(separator: " ")): \(reason)\(advice)")
-        }
-        return text
-    }
-
-    /// Docker 29 can work without iptables.
-    func usesNftables() throws -> Bool {
-        guard self == .docker else { return false }
-        let info = try run(["info", "--format", "{{json .}}"])
-        guard !info.contains("buildahVersion") else {
-            throw ControlError(.conflict, "`docker` is podman on this machine: run `leasectl network podman`")
-        }
-        return info.contains("\"Driver\":\"nftables")
-    }
-
-    /// Why a command failed: what follows the warnings in its output, as one line.
-    static func reason(in output: String) -> String {
-        let lines = output.split(separator: "\n")
-        let start = lines.lastIndex { $0.hasPrefix("Error") } ?? max(0, lines.count - 1)
-        return lines.isEmpty ? "it gives no reason" : lines[start...].joined(separator: " ")
-    }
-
-    private func start(_ arguments: [String]) throws -> (end: ChildProcess.End, output: String) {
-        do {
-            return try ChildProcess.run(arguments, limit: Self.limit)
-        } catch {
-            throw ControlError(
-                .notFound,
-                error.isMissing
-                    ? "\(rawValue) is not installed on this machine: there is no program `\(program)`"
-                    : "\(program) cannot be started: \(error.reason)")
-        }
-    }
-}
 
 /// A runtime's network whose containers get addresses of this machine's lease.
 struct RuntimeNetwork {
@@ -86,9 +19,13 @@ struct RuntimeNetwork {
     private let podman: ProgramVersion?
     /// Whether podman uses CNI instead of netavark. Then `HostLocalRecords` spare the guests' addresses.
     let usesCNI: Bool
+    /// What decides whether the runtime accepts IPv6. It becomes a label of a network that had to do without.
+    private let ipv6Conditions: String
 
     /// Asks the runtime what it can do.
-    init(runtime: ContainerRuntime, name: String, lease: LeaseVariables) throws {
+    init(
+        runtime: ContainerRuntime, name: String, lease: LeaseVariables, daemonFile: String = ComposePool.usualDaemonFile
+    ) throws {
         self.runtime = runtime
         self.name = name
         self.lease = lease
@@ -97,6 +34,9 @@ struct RuntimeNetwork {
         oldPodman = podman.flatMap { $0 < ProgramVersion(4) ? $0 : nil }
         let question = ["info", "--format", "backend=[{{.Host.NetworkBackend}}]"]
         usesCNI = runtime == .podman && (try? runtime.run(question))?.contains("backend=[netavark]") != true
+        let asksDocker = runtime == .docker && lease.ipv6Subnet != nil
+        let version = try asksDocker ? runtime.serverVersion() : podman.map { "\($0)" } ?? ""
+        ipv6Conditions = "version \(version) \(DockerIPv6.conditions(daemonFile: daemonFile))"
     }
 
     /// How a network with so many containers leaves the guests' block alone. Nil if it does not.
@@ -107,6 +47,13 @@ struct RuntimeNetwork {
     /// The IPv6 subnet that the network gets.
     var ipv6Subnet: AnyIPBlock? { oldPodman == nil ? lease.ipv6Subnet : nil }
 
+    /// What to do about a network that has only IPv4.
+    var ipv6Advice: String {
+        usesNftables
+            ? DockerIPv6.advice + " with --force"
+            : "enable IPv6 for \(runtime.rawValue), and run this again with --force"
+    }
+
     typealias Container = AttachedContainer
 
     /// A command of the runtime.
@@ -114,11 +61,14 @@ struct RuntimeNetwork {
         var arguments: [String]
         /// The container that the command connects. Nil for other commands.
         var container: Container?
+        /// The same command for a network without IPv6. Nil if it does not differ.
+        var ipv4Arguments: [String]?
         var asShellText: String { arguments.map(\.asShellWord).joined(separator: " ") }
         /// Whether the container was stopped for it.
         private var isRetried = false
 
-        init(arguments: [String], container: Container? = nil) {
+        init(arguments: [String], ipv4Arguments: [String]? = nil, container: Container? = nil) {
+            self.ipv4Arguments = ipv4Arguments
             self.arguments = arguments
             self.container = container
         }
@@ -132,6 +82,8 @@ struct RuntimeNetwork {
                 Step(arguments: [arguments[0], "stop", container]), Step(arguments: [arguments[0], "start", container])
             )
         }
+
+        var withoutIPv6: Step { Step(arguments: ipv4Arguments ?? arguments, container: container) }
 
         var retried: Step {
             var step = self
@@ -152,6 +104,10 @@ struct RuntimeNetwork {
         case none
         /// leasectl created it for this lease.
         case fitting
+        /// It fits, except that the runtime has refused IPv6. Nothing has changed since.
+        case withoutIPv6
+        /// It is outdated, but has the right subnet, and Docker would not connect these containers to a new one.
+        case bound(to: [String], mtu: UInt32?, hasIPv6: Bool)
         /// leasectl created it for another lease. `hasSubnet`: the subnet is the same, so its bridge has it.
         case outdated([Container], hasSubnet: Bool)
         /// It fits, but does not spare the guests' block, or has outgrown the lower half of the subnet. `canChange`: all
@@ -169,6 +125,7 @@ struct RuntimeNetwork {
     }
     private static let guestMark = " guests"
     private static let labelName = "felt.lease"
+    private static let ipv4LabelName = "felt.ipv6-refused"
     private var mtu: UInt32 { lease.mtu ?? 1_450 }
 
     /// The name that Docker's bridge gets. Nil if the runtime chooses a free one.
@@ -200,7 +157,8 @@ struct RuntimeNetwork {
         _ = try? netlink.commit([.deleteLink(index: link.index, name: bridge)])
     }
 
-    func presence() throws -> Presence {
+    /// - Parameter isForced: whether a network that would be `bound` or `withoutIPv6` counts as outdated.
+    func presence(isForced: Bool = false) throws -> Presence {
         let found: String
         do {
             found = try runtime.run(
@@ -217,11 +175,13 @@ struct RuntimeNetwork {
         var isUnprotected = false
         var identifier = ""
         var hasLowerHalf = false
+        var ipv6Refusal: String?
         if runtime.isLikeDocker {
             let network = (try? JSONValue(parsing: found.utf8))?.elements.first
             // Docker, podman, and podman 3, which shows a CNI configuration.
             let labels = network?["Labels"] ?? network?["labels"] ?? network?["args"]?["podman_labels"]
             label = labels?[Self.labelName]?.string ?? ""
+            ipv6Refusal = labels?[Self.ipv4LabelName]?.string
             identifier = network?["Id"]?.string ?? ""
             let dockerRange = network?["IPAM"]?["Config"]?.elements.first?["IPRange"]?.string ?? ""
             let podmanEnd = network?["subnets"]?.elements.first?["lease_range"]?["end_ip"]?.string ?? ""
@@ -237,13 +197,25 @@ struct RuntimeNetwork {
             )
         }
         let hasSubnet = label.hasPrefix("\(lease.gateway)/\(lease.subnet.prefixLength) ")
-        if [self.label, self.label + Self.guestMark].contains(label), isUnprotected == usesNftables {
+        let retriesIPv6 = ipv6Refusal.map { isForced || $0 != ipv6Conditions } ?? false
+        if [self.label, self.label + Self.guestMark].contains(label), isUnprotected == usesNftables, !retriesIPv6 {
             let lacksReservation = label == self.label && lease.guests != nil && !usesCNI
-            guard try lacksReservation || hasLowerHalf && needsMoreThanLowerHalf() else { return .fitting }
+            guard try lacksReservation || hasLowerHalf && needsMoreThanLowerHalf() else {
+                return ipv6Refusal == nil ? .fitting : .withoutIPv6
+            }
             let attached = try self.containers()
-            return .improvable(attached, canChange: try !isAnyBound(attached, to: identifier))
+            let bound = try names(of: attached, startedWith: identifier)
+            guard isForced else { return .improvable(attached, canChange: bound.isEmpty) }
         }
-        let containers = try containers()
+        var containers = try containers()
+        let bound = try names(of: containers, startedWith: identifier)
+        if try !bound.isEmpty && refusesStaleIDs() {
+            if hasSubnet, !isForced {
+                let mtu = label.split(separator: " ").dropFirst(2).first.flatMap { UInt32($0) }
+                return .bound(to: bound, mtu: mtu, hasIPv6: label.contains(" ipv6 ") && ipv6Refusal == nil)
+            }
+            for index in containers.indices { containers[index].isBound = bound.contains(containers[index].name) }
+        }
         // It would disconnect them, and then refuse to remove the network.
         if let oldPodman, oldPodman < Requirement.podman.oldest, !containers.isEmpty {
             throw ControlError(
@@ -261,11 +233,28 @@ struct RuntimeNetwork {
             && reservation(forContainers: count)?.isLowerHalf != true
     }
 
-    /// Whether Docker has started one of the containers with the network's ID. It could not join a new network.
-    private func isAnyBound(_ containers: [Container], to identifier: String) throws -> Bool {
-        guard runtime == .docker, !containers.isEmpty else { return false }
-        let modes = try runtime.run(["inspect", "--format", "{{.HostConfig.NetworkMode}}"] + containers.map(\.name))
-        return modes.split(separator: "\n").contains { $0 != name && identifier.hasPrefix($0) }
+    /// The containers that Docker has started with the network's ID, as some versions of Compose ask it to.
+    private func names(of containers: [Container], startedWith identifier: String) throws -> [String] {
+        guard runtime == .docker, !containers.isEmpty else { return [] }
+        let names = containers.map(\.name)
+        let modes = try runtime.run(["inspect", "--format", "{{.HostConfig.NetworkMode}}"] + names)
+        // The client's warnings come first.
+        return zip(names, modes.split(separator: "\n").suffix(names.count))
+            .filter { _, mode in mode != name && identifier.hasPrefix(mode) }.map(\.0)
+    }
+
+    /// Whether Docker connects such a container to no network once that ID is gone (normalizeNetMode in its daemon).
+    private func refusesStaleIDs() throws -> Bool {
+        ProgramVersion(in: try runtime.serverVersion()).map { $0 >= ProgramVersion(24, 0, 7) } ?? true
+    }
+
+    /// What `status` needs to know about a container.
+    func backlogEntry(for name: String, isBound: Bool) -> NetworkBacklog.Container {
+        let text = (try? runtime.run(["container", "inspect", name])) ?? ""
+        let json = text.split(separator: "\n").drop { !$0.hasPrefix("[") }.joined(separator: "\n")
+        var entry = NetworkBacklog.Container(name: name, inspected: try? JSONValue(parsing: json.utf8).elements.first)
+        entry.isBound = isBound
+        return entry
     }
 
     /// Docker's stopped containers that belong to a network of this name, although it is gone. They remember its ID, and
@@ -361,6 +350,15 @@ struct RuntimeNetwork {
     /// The commands that create the network.
     /// - Parameter containers: the containers that will rejoin the network. Their addresses are not reserved.
     func making(for containers: [Container]) -> [Step] {
+        var step = Step(arguments: creation(for: containers, ipv6Subnet: ipv6Subnet))
+        if ipv6Subnet != nil, runtime.isLikeDocker {
+            let mark = ["--label", "\(Self.ipv4LabelName)=\(ipv6Conditions)"]
+            step.ipv4Arguments = creation(for: containers, ipv6Subnet: nil).dropLast() + mark + [name]
+        }
+        return [step]
+    }
+
+    private func creation(for containers: [Container], ipv6Subnet: AnyIPBlock?) -> [String] {
         let reservation = reservation(forContainers: containers.count)
         let label = label(with: reservation)
         let reserved = reservation?.options(besides: containers.compactMap { $0.address(in: lease) }) ?? []
@@ -379,23 +377,17 @@ struct RuntimeNetwork {
             var arguments = [program, "network", "create", "--subnet", base[1], "--gateway", base[0]]
             arguments += ["--label", "\(Self.labelName)=\(label)"] + reserved + ipv6
             arguments += options.flatMap { ["--opt", $0] }
-            return [Step(arguments: arguments + [name])]
+            return arguments + [name]
         case .podman:
             // podman refuses a subnet that an interface uses, and the VXLAN device has its base address. In an empty
             // network namespace podman does not see the device.
             return [
-                Step(
-                    arguments: [
-                        "unshare", "--net", program, "network", "create", "--subnet", base[1], "--gateway", base[0],
-                        "--label", "\(Self.labelName)=\(label)", "--opt", "mtu=\(base[2])",
-                    ] + reserved + ipv6 + (lacksNameServer ? ["--disable-dns"] : []) + [name])
-            ]
+                "unshare", "--net", program, "network", "create", "--subnet", base[1], "--gateway", base[0],
+                "--label", "\(Self.labelName)=\(label)", "--opt", "mtu=\(base[2])",
+            ] + reserved + ipv6 + (lacksNameServer ? ["--disable-dns"] : []) + [name]
         case .incus, .lxd:
-            return [
-                Step(
-                    arguments: [program, "network", "create", name] + settings + reserved
-                        + (ipv6.isEmpty ? ["ipv6.address=none"] : []))
-            ]
+            return [program, "network", "create", name] + settings + reserved
+                + (ipv6.isEmpty ? ["ipv6.address=none"] : [])
         }
     }
 
@@ -465,7 +457,7 @@ struct RuntimeNetwork {
         var lowestFree = lease.gateway.advanced(by: 1)
         let reservation = reservation(forContainers: containers.count)
         let sorted = containers.sorted { ($0.address(in: lease)?.bits ?? .max) < ($1.address(in: lease)?.bits ?? .max) }
-        return sorted.map { container in
+        return sorted.filter { !$0.isBound }.map { container in
             var options = container.aliases.flatMap { ["--alias", $0] }
             if oldPodman == nil, let address = container.address(in: lease) {
                 if runtime == .docker, !container.isFixed, address == lowestFree, reservation?.assigns(address) != false
@@ -475,10 +467,14 @@ struct RuntimeNetwork {
                     options += ["--ip", "\(address)"]
                 }
             }
-            if oldPodman == nil, let address = container.ipv6Address(in: lease) { options += ["--ip6", "\(address)"] }
             if runtime == .podman, oldPodman == nil, let mac = container.mac { options += ["--mac-address", mac] }
+            let command = [runtime.program, "network", "connect"] + options
+            let operands = [name, container.name]
+            guard oldPodman == nil, let address = container.ipv6Address(in: lease) else {
+                return Step(arguments: command + operands, container: container)
+            }
             return Step(
-                arguments: [runtime.program, "network", "connect"] + options + [name, container.name],
+                arguments: command + ["--ip6", "\(address)"] + operands, ipv4Arguments: command + operands,
                 container: container)
         }
     }

@@ -1,0 +1,94 @@
+internal import Addressing
+internal import ControlAPI
+internal import TestNeeds
+import Testing
+
+extension Integration {
+    /// Debian 13's Compose starts a service with its network's ID, and its Docker connects that to no other network.
+    @Suite(.serialized, .needs(.runtimes)) struct BoundContainerTests {
+        private let lab: Lab
+        private let docker: ContainerRuntime
+        private let peer: Pod
+        private var node: Node { lab.nodes[0] }
+        private let web = "blog-web-1"
+
+        init() async throws {
+            lab = try await Lab.cluster(nodes: 2)
+            peer = try lab.nodes[1].addPod()
+            docker = try await ContainerRuntime(.docker, on: lab.nodes[0])
+            try await docker.start()
+            try docker.install()
+            try docker.addComposePlugin()
+            _ = try docker.fitNetwork()
+            let file = """
+                services:
+                  web: {image: busybox, command: sleep 3600, networks: [felt], stop_signal: SIGKILL}
+                  idle: {image: busybox, command: sleep 0, networks: [felt]}
+                networks: {felt: {external: true}}
+                """
+            try ComposeProject("blog", on: docker, file)
+            try docker.startContainer("plain")
+        }
+
+        private func expectReached(_ container: String) async throws {
+            let address = try await docker.address(of: container)
+            try await waitUntil("the peer reaches \(container)", peer.ping(address, limit: 1)) { $0.succeeded }
+        }
+
+        private func setMTU(_ mtu: Int) async throws {
+            for node in lab.nodes { try node.namespace.ip("link set eth0 mtu \(mtu + 50)") }
+            try await waitUntil("subnet.env has the MTU \(mtu)", node.subnetEnv().mtu) { $0 == mtu }
+        }
+
+        private func moveSubnet() async throws -> Command {
+            let previous = try node.subnetEnv().subnet
+            try node.leasectl.must("move", "--force", "--wait")
+            try await waitUntil("subnet.env has another subnet", node.subnetEnv().subnet) { $0 != previous }
+            return try docker.machine.run(["leasectl", "network", "docker"])
+        }
+
+        @Test func `another MTU disconnects nothing, and status warns only while the kept one is too large`()
+            async throws
+        {
+            try await setMTU(1_350)
+            #expect(try docker.fitNetwork().output.contains(" unchanged"))
+            try await expectReached(web)
+            try await lab.nodes[1].expectProblems([.networkMTU], on: node)
+            #expect(try node.leasectl.must("status").output.contains("--force-recreate --no-deps web"))
+            try await setMTU(1_450)
+            try await lab.nodes[1].expectProblems([], on: node)
+
+            try await setMTU(1_350)
+            try await docker.fix("network-mtu", packets: .among([lab.nodes[1]]))
+            for container in [web, "plain"] {
+                try await expectReached(container)
+                #expect(try docker.run(in: container, ["ip", "link"]).output.contains("mtu 1350"))
+            }
+            #expect(try docker.mustRun(["inspect", "--format={{.State.Status}}", "blog-idle-1"]).lines == ["created"])
+
+            try await setMTU(1_450)
+            #expect(try docker.fitNetwork().output.contains(" unchanged"))
+            try await lab.nodes[1].expectProblems([], on: node)
+        }
+
+        @Test func `after a change of the subnet, status fails until the service is recreated or stopped`() async throws
+        {
+            let moved = try await moveSubnet()
+            #expect(moved.status == .exited(5), "\(moved)")
+            try await expectReached("plain")
+            // The unit tries again.
+            _ = try docker.fitNetwork()
+            try await lab.nodes[1].expectProblems([.containersDisconnected], on: node)
+            let status = try node.leasectl.run("status").output
+            #expect(status.contains("felt: \(web) (Compose project blog)\n"), "\(status)")
+            try await docker.fix("containers-disconnected")
+            try await expectReached(web)
+            try await lab.nodes[1].expectProblems([], on: node)
+
+            _ = try await moveSubnet()
+            try await lab.nodes[1].expectProblems([.containersDisconnected], on: node)
+            try docker.mustRun(["stop", web])
+            try await lab.nodes[1].expectProblems([], on: node)
+        }
+    }
+}

@@ -28,11 +28,13 @@ test-deb: programs machine-deps rpm-deps
 	    Packaging/scripts/test-$$part.sh $(DEB_OUTPUT)/felt_"$$($(RELEASE)/leasectl --version)"_*.deb || exit; \
 	done
 
-# Installs, joins, upgrades from the last release and reboots on Debian 13, with its Docker, nft and systemd.
+# Installs, joins, upgrades from the last release and reboots on Debian 13, with its Docker, nft and systemd. Then
+# follows the README and the Compose recipe on machines like its cloud image.
 FORMER_DEB = .build/former/$(lastword $(FORMER)).deb
 test-debian-13: deb machine-deps $(FORMER_DEB)
 	FELT_SUITE=trixie Packaging/scripts/test-upgrade.sh \
 	    $(DEB_OUTPUT)/felt_"$$($(RELEASE)/leasectl --version)"_*.deb $(FORMER_DEB)
+	Packaging/scripts/test-stock.sh $(DEB_OUTPUT)/felt_"$$($(RELEASE)/leasectl --version)"_*.deb
 
 .build/former/%.deb: .build/former/%/.build/release/feltd
 	$(MAKE) --directory .build/former/$* deb

@@ -1,7 +1,8 @@
 # shellcheck shell=bash
 # Debian machines under systemd on one switch, for the tests of the package. They end with the script that sources this.
 # Uses this machine's own mirror, and keeps the Debian root in .build. Needs root, debootstrap and systemd-container.
-# FELT_SUITE names a later Debian release than this machine's. Its root has neither cloud-init nor Ansible.
+# FELT_SUITE names a later Debian release than this machine's. Its root has no Ansible, and no cloud-init
+# unless FELT_CLOUD_IMAGE=1 adds what a cloud image has.
 work=$(mktemp -d)
 # The Debian roots lack that folder.
 unset TMPDIR
@@ -115,14 +116,26 @@ drop_in() { # machine, unit; the text is on standard input
     on "$1" "mkdir -p /etc/systemd/system/$2.d; cat >/etc/systemd/system/$2.d/test.conf; systemctl daemon-reload"
 }
 
-add_later_packages() { # root
+add_later_packages() { # root, options of apt-get
     apt-get install -y -qq --download-only --no-install-recommends -o Dir::State::status="$1/var/lib/dpkg/status" \
-        -o Dir::Cache="$1/var/cache/apt" "${later[@]}"
+        -o Dir::Cache="$1/var/cache/apt" "${@:2}" "${later[@]}"
     printf '#!/bin/sh\nexit 101\n' | install -m 755 /dev/stdin "$1/usr/sbin/policy-rc.d"
     DEBIAN_FRONTEND=noninteractive unshare --mount --net chroot "$1" sh -c 'dpkg -i /var/cache/apt/archives/*.deb' \
         >"$work/log" 2>&1 || { tail "$work/log" >&2; exit 1; }
     rm -f "$1/usr/sbin/policy-rc.d" "$1"/var/cache/apt/archives/*.deb
     touch "$1/etc/cloud/cloud-init.disabled"
+}
+
+# Downloads with this machine's apt and the root's own sources.
+add_cloud_packages() { # root
+    local sources=(-o Dir::Etc::SourceList="$1/etc/apt/sources.list" -o Dir::Etc::SourceParts=-
+        -o Dir::State::Lists="$1/var/lib/apt/lists" -o Dir::Cache="$1/var/cache/apt" -o APT::Sandbox::User=root)
+    apt-get -qq "${sources[@]}" update
+    add_later_packages "$1" "${sources[@]}"
+    rm "$1/etc/cloud/cloud-init.disabled"
+    ln -sf ../run/systemd/resolve/stub-resolv.conf "$1/etc/resolv.conf"
+    # The settings come from a local folder, so cloud-init looks for no metadata service.
+    echo 'datasource_list: [NoCloud]' >"$1/etc/cloud/cloud.cfg.d/90-test.cfg"
 }
 
 # Runtimes and firewalls are installed, but start only if a test says so.
@@ -136,8 +149,9 @@ make_image() {
         { tail "$work/log" >&2; exit 1; }
     rm -f "$root"/var/cache/apt/archives/*.deb
     [ -n "${FELT_SUITE:-}" ] || add_later_packages "$root"
+    [ -z "${FELT_CLOUD_IMAGE:-}" ] || add_cloud_packages "$root"
     rm -f "$root"/etc/systemd/system/*.wants/{docker,containerd,podman,firewalld,apt,ssh}*
-    echo nameserver 127.0.0.1 >"$root/etc/resolv.conf"
+    [ -L "$root/etc/resolv.conf" ] || echo nameserver 127.0.0.1 >"$root/etc/resolv.conf"
     mv "$root" "$image"
 }
 
@@ -148,6 +162,11 @@ later=(cloud-init ansible-core openssh-server openssh-client python3-apt xz-util
 suite=${FELT_SUITE:-$(sed -n 's/^VERSION_CODENAME=//p' /etc/os-release)}
 # Since Debian 13, Docker's client is a package of its own.
 [ "$suite" = bookworm ] || packages+=,docker-cli
+if [ -n "${FELT_CLOUD_IMAGE:-}" ]; then
+    packages=systemd,systemd-sysv,libpam-systemd,dbus,iproute2,nftables,procps,curl,busybox-static,dnsmasq-base,python3
+    later=(systemd-resolved libnss-resolve libnss-myhostname dhcpcd-base netplan.io cloud-init iputils-ping
+        docker.io docker-cli docker-compose)
+fi
 image=$(readlink -m "${BASH_SOURCE[0]}/../../../.build/$suite-$(sha256sum <<<"$packages ${later[*]}" | cut -c-8)")
 [ -d "$image" ] || make_image
 ip netns add "$name-sw"

@@ -86,6 +86,39 @@ import Testing
         #expect(isBack)
     }
 
+    /// The neighbour relays between the machine and the server, but only the server can relay to the mobile site.
+    @Test(arguments: [false, true], (0..<3).map { testSeed &+ $0 })
+    func `a second stale flow moves at once if a peer needs the server as its relay`(
+        startsLater: Bool, seed: UInt64
+    ) throws {
+        var cluster = SimulatedCluster(seed: seed, settings: try testSettings("10.244.0.0/16"))
+        cluster.network.latency = .milliseconds(5) ... .milliseconds(25)
+        cluster.addServer()
+        let machine = cluster.addNode()
+        let neighbour = cluster.addNode()
+        let mobile = cluster.addNode()
+        cluster.addSite([machine, neighbour], behind: .filtering)
+        cluster.addSite([mobile], behind: .symmetric, firstHost: 20)
+        cluster.routers[0].lifetime = .seconds(120)
+        for index in cluster.nodes.indices { cluster.start(index, seeds: index == server ? [] : [server]) }
+        cluster.run(for: .seconds(60))
+        if startsLater { cluster.stop(mobile) }
+
+        let target = cluster.nodes[server].endpoint
+        var source = cluster.nodes[machine].endpoint
+        cluster.routers[0].addStaleFlow(from: source, to: target, at: cluster.now)
+        cluster.run(for: .seconds(40))
+        source.port = try #require(cluster.nodes[machine].disk.movedPorts[target])
+        cluster.routers[0].addStaleFlow(from: source, to: target, at: cluster.now)
+        if startsLater {
+            cluster.run(for: .seconds(130))
+            try #require(cluster.nodes[machine].disk.movedPorts[target] == source.port)
+            cluster.start(mobile, seeds: [server])
+        }
+        let hasHealed = cluster.run(for: .seconds(25), grain: .milliseconds(200)) { $0.deliversAll }
+        #expect(hasHealed)
+    }
+
     @Test func `a server that restarts just after a move is reached directly, and the flow returns in time`() throws {
         var cluster = try sites(seed: testSeed)
         cluster.routers[0].addStaleFlow(
@@ -112,7 +145,7 @@ import Testing
                 now = now + .seconds(1)
                 _ = ports.advance(now) { _ in node }
             }
-            ports.noteFailedSearch(for: node, hasRelay: true, now)
+            ports.noteFailedSearch(for: node, relaysSuffice: true, now)
             #expect(!ports.isHeldDown(node, at: NodeRecord.ofTest(2).endpoint, now))
             var minutes = 0
             while ports.isHeldDown(node, at: endpoint, now) {

@@ -110,6 +110,25 @@ import Testing
         }
     }
 
+    @Test func `a server that boots with a new address calls a routed machine that it has reached before`() throws {
+        var cluster = try emptyCluster(seed: testSeed)
+        cluster.addServer()
+        let distant = cluster.addServer()
+        let machine = cluster.addNode()
+        cluster.addSite([machine], behind: .filtering)
+        cluster.routers[0].routedNodes = [server]
+        for index in [distant, machine, server] {
+            cluster.start(index, seeds: index == distant ? [] : [distant])
+            cluster.run(for: .seconds(30))
+        }
+        for index in [distant, server] { cluster.kill(index, power: true) }
+        cluster.run(for: .seconds(60))
+        cluster.move(server, to: Endpoint(address: try AnyIPAddress(parsing: "198.18.9.9"), port: 8473))
+        cluster.start(server, seeds: [distant])
+        let isFound = cluster.run(for: .seconds(10), grain: .milliseconds(100)) { $0.deliversAll }
+        #expect(isFound)
+    }
+
     @Test func `a private endpoint is tried once a search has ended on a relay, and only while that works`() throws {
         var record = NodeRecord.ofTest(1)
         record.endpoint.address = try AnyIPAddress(parsing: "10.1.0.10")

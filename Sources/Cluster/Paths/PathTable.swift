@@ -245,11 +245,12 @@ package struct PathTable: Sendable {
     /// The translated endpoints at which peers see this node, the latest first.
     package var observedEndpoints: [Endpoint] { surroundings.observed }
 
-    /// The proven endpoints that differ from the first one in the peer's record, or that put a metered pair on one LAN.
+    /// The proven endpoints that the next instance needs. The first one in a peer's record counts only if the peer is
+    /// behind NAT, because it might be skipped, or if it puts a metered pair on one LAN.
     package var foundEndpoints: [NodeID: Endpoint] {
         peers.all.compactMapValues { peer in
             let isPublished = peer.lastDirect == peer.published.endpoints.first
-            return isPublished && peer.metering != .near ? nil : peer.lastDirect
+            return isPublished && !peer.published.isBehindNAT && peer.metering != .near ? nil : peer.lastDirect
         }
     }
 
@@ -352,6 +353,12 @@ package struct PathTable: Sendable {
 
     private func carriesPackets(_ peer: PathTableRow) -> Bool {
         peer.works && rank(of: peer.path, to: peer) <= .relayed
+    }
+
+    /// Whether the peer should have a path for the containers' packets, and has none.
+    private func lacksPath(_ node: NodeID) -> Bool {
+        guard let peer = peers[node], peer.isLive, peer.policy.isKeptUp else { return false }
+        return peer.lacksDetour || peer.evidence != .untested && !carriesPackets(peer)
     }
 
     /// Whether no candidate ranks above the path in use.
@@ -840,6 +847,10 @@ package struct PathTable: Sendable {
         findings[node]?.source = nil
         findings[node]?.isOnlyRelayed = peer.works && peer.path.relay != nil
         if !peer.worksDirectly, !hasMeteredEnd(peer) { tryNewFlows(to: node, peer, now) }
+        // Brings forward the searches that can end a hold-down. On a quiet path, they are up to an hour apart.
+        for held in ports.heldDownPeers(at: now) where lacksPath(node) {
+            if let roundTrip = peers[held]?.roundTrip { searches[held]?.join(roundTrip, now) }
+        }
         // In a large cluster, all searches together send a few datagrams a second.
         let share = Duration.seconds(searches.count * (peer.worksDirectly ? 2 : 6))
         var longest = max(share, peer.works ? policy.searchPause.working : policy.searchPause.lost)
@@ -1064,7 +1075,9 @@ package struct PathTable: Sendable {
 
     /// A search has found no direct path, but a new flow might reach the peer.
     private mutating func tryNewFlows(to node: NodeID, _ peer: PathTableRow, _ now: Instant) {
-        ports.noteFailedSearch(for: node, hasRelay: carriesPackets(peer), now)
+        // Any peer without a path may need this one as its relay, and a relay has to be reached directly.
+        let relaysSuffice = carriesPackets(peer) && !searches.keys.contains(where: lacksPath)
+        ports.noteFailedSearch(for: node, relaysSuffice: relaysSuffice, now)
         // Two peers behind one router may share the endpoint. Moving the flow would cut off the peer that answers there.
         let endpoints = endpointsForSparePort(of: node).filter { endpoint in
             let isTaken = relays.reached.contains { peers[$0]?.path == .direct(endpoint) }

@@ -87,10 +87,10 @@ struct SourcePorts: Sendable {
         return [known, current]
     }
 
-    /// A search has found no direct path to the peer. Starts a hold-down if the flow has just moved and a relay carries
-    /// the packets, and ends it if none does.
-    mutating func noteFailedSearch(for node: NodeID, hasRelay: Bool, _ now: Instant) {
-        guard hasRelay else {
+    /// A search has found no direct path to the peer. Starts a hold-down if the flow has just moved and all peers have
+    /// a path nevertheless, and ends it if one has none.
+    mutating func noteFailedSearch(for node: NodeID, relaysSuffice: Bool, _ now: Instant) {
+        guard relaysSuffice else {
             lastMoves[node]?.heldDownUntil = .zero
             return
         }
@@ -112,6 +112,8 @@ struct SourcePorts: Sendable {
         guard let move = lastMoves[node] else { return false }
         return move.endpoint.address == endpoint.address && now < move.heldDownUntil
     }
+
+    func heldDownPeers(at now: Instant) -> [NodeID] { lastMoves.filter { now < $0.value.heldDownUntil }.map(\.key) }
 
     /// Pings a lost peer from the ports that are not in use.
     func tryOtherPorts(_ node: NodeID, at endpoint: Endpoint) -> [PathTable.Effect] {

@@ -5,7 +5,7 @@ internal import Paths
 
 /// What the next instance starts with.
 package struct StoredPaths: Equatable, Sendable {
-    /// Where peers were last reached, if not at the first endpoint in their records.
+    /// Where peers were last reached. See `PathTable.foundEndpoints`.
     package var endpoints: [NodeID: Endpoint]
     /// The hardware addresses of neighbours, if their records do not tell them.
     package var neighbours: [NodeID: MACAddress]
@@ -41,9 +41,10 @@ struct PathMemory {
     /// - Parameter published: the first endpoint in the peer's record.
     /// - Returns: whether the path is another one than before.
     mutating func note(_ path: Path, to node: NodeID, published: Endpoint, at now: Instant) -> Bool {
+        // Also for the same path, which is stored once the peer is known to be behind NAT.
+        planWrite(at: now)
         guard path != noted[node] ?? .direct(published) else { return false }
         noted[node] = path == .direct(published) ? nil : path
-        planWrite(at: now)
         return true
     }
 

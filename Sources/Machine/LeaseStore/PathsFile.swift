@@ -2,7 +2,7 @@ package import Addressing
 package import LeaseLedger
 internal import POSIX
 
-/// The file `paths` beside the database: where peers were last reached, if not at the first endpoint in their records.
+/// The file `paths` beside the database: where peers were last reached, unless their records suffice to find them.
 /// One line for each peer: nodeID, address and port. Each path is proven again, so a lost file or line only costs time.
 ///
 /// A line of nodeID, "link" and a hardware address names a neighbour whose record does not. A line of "port", an

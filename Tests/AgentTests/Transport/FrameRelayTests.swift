@@ -99,6 +99,15 @@ import Testing
         #expect(versions == (isFrame ? nil : [74]))
     }
 
+    @Test func `a path to the published endpoint is written only if gossip wants it stored`() {
+        var memory = PathMemory(stored: StoredPaths())
+        for paths in [StoredPaths(), StoredPaths(endpoints: [nodes[0]: endpoints[0]])] {
+            _ = memory.note(.direct(endpoints[0]), to: nodes[0], published: endpoints[0], at: .zero)
+            let written = memory.takeUnsaved(paths, at: .zero + .seconds(1))
+            #expect(written == (paths.endpoints.isEmpty ? nil : paths))
+        }
+    }
+
     @Test func `a router that keeps changing its ports causes few writes`() {
         var (memory, writes) = (PathMemory(stored: StoredPaths()), 0)
         for step in 1...4_320 {

@@ -179,7 +179,7 @@ package struct ConnectionCounters: Hashable, Sendable {
         let reserved = excluded.map { "ip \(side) \($0)" }
         let isLocal = "fib \(side) type local"
         guard stage == .tried else { return reserved + [isLocal] }
-        return reserved + (side == "daddr" ? [Self.lacksRoute] : [isLocal, lacksRouteToPeer])
+        return reserved + (side == "daddr" ? [Self.lacksRoute] : [isLocal])
     }
 
     /// - Parameters:
@@ -201,6 +201,15 @@ package struct ConnectionCounters: Hashable, Sendable {
         let apart = sorting.filter(\.flow.hasWay)
         let tunnels = apart.isEmpty ? [] : otherDevices
         var rules = uncounted(stage, ownSide: side).map { "\($0) return" }
+        if stage == .tried, side == "saddr" {
+            // An answer counts even without a route, since its peer has just called. Its way is then unknown.
+            for (condition, flow) in sorting where [.answersOut, .testAnswers].contains(flow) {
+                let names = (tunnels.isEmpty ? [usualWay] : Way.allCases).map { flow.counter(stage, $0) }
+                rules.append(
+                    "\(condition) \(Self.lacksRoute) \(names.map { "counter name \"\($0)\" " }.joined())return")
+            }
+            rules.append("\(lacksRouteToPeer) return")
+        }
         rules += counts(sorting.filter { !$0.flow.hasWay }, usualWay)
         rules += tunnels.map { "\(device) \($0.asInterface) goto \(name)_tunnel" }
         let first = TableContents.Chain(name: name, rules: rules + counts(apart, usualWay))

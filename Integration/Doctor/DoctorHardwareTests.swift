@@ -67,6 +67,30 @@ extension Integration {
             #expect(server.status == nil)
         }
 
+        @Test func `old checksum errors are only a note, also if the owner filters the probes`() async throws {
+            let lab = try Lab(nodes: 2)
+            let node = lab.nodes[1]
+            let strays = """
+                import socket, struct
+                raw = socket.socket(socket.AF_INET, socket.SOCK_RAW, socket.IPPROTO_UDP)
+                for _ in range(15):
+                    raw.sendto(struct.pack("!HHHH", 9, 9, 8, 1), ("\(node.address)", 0))
+                """
+            try lab.nodes[0].namespace.run("python3", "-c", strays)
+            let chain = "type filter hook input priority 0; ip saddr 10.244.0.0/16 udp dport 8473 drop;"
+            try node.namespace.run("nft", "table inet mine { chain c { \(chain) }; }")
+            try await lab.startCluster { _ in }
+            try await waitUntil("the filter shows", node.leasectl.run("list", "-o", "json")) {
+                $0.output.contains("filtered")
+            }
+            try node.leasectl.must("status", "--all", "--strict")
+
+            try node.namespace.run("nft", "delete table inet mine")
+            try await waitUntil("doctor only notes them", node.leasectl.run("doctor")) {
+                $0.succeeded && $0.output.contains("15 UDP packets")
+            }
+        }
+
         @Test(.needs(.noSanitizer)) func `a kernel without the module for VXLAN, until it is installed`() async throws {
             let lab = try await Lab.cluster(nodes: 2)
             let node = lab.nodes[0]

@@ -30,13 +30,17 @@ import Testing
         #expect(facts.problems == [.settingFatal])
     }
 
-    @Test mutating func `wrong checksums are reported only for UDP, and while probes get lost`() {
+    @Test mutating func `wrong checksums are reported only for UDP, while they rise and probes get lost`() {
+        facts.areChecksumErrorsRising = true
         facts.packetCounters = ["Udp:InDatagrams": 1_000, "Udp:InCsumErrors": 10]
         #expect(facts.problems == [])
         var path = PathInfo(.unproven)
         path.cause = .filtered
         facts.status?.paths = PathSummary([.init(node: "shop", path: path)])
         #expect(facts.problems == [.checksumErrors])
+        facts.areChecksumErrorsRising = false
+        #expect(facts.problems == [])
+        facts.areChecksumErrorsRising = true
         facts.packetCounters = ["Tcp:InSegs": 1_000, "Tcp:InCsumErrors": 10]
         #expect(facts.problems == [])
     }

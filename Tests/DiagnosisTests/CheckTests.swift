@@ -135,7 +135,10 @@ import Testing
 
     @Test func `a few wrong checksums are noise, and so is a small share of many packets`() {
         func ids(_ errors: UInt64, of received: UInt64) -> [String] {
-            Self.ids { $0.machine.packetCounters = ["Udp:InDatagrams": received, "Udp:InCsumErrors": errors] }
+            Self.ids {
+                $0.machine.packetCounters = ["Udp:InDatagrams": received, "Udp:InCsumErrors": errors]
+                $0.reported = [.checksumErrors]
+            }
         }
         #expect(ids(9, of: 10).isEmpty)
         #expect(ids(10, of: 1_000_000).isEmpty)

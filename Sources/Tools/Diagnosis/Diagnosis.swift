@@ -231,7 +231,7 @@ package struct Facts: Sendable {
         return notes.filter { $0.subject == .filter }.map { "the filter \($0.message)" }
             + notes.filter { $0.subject == .publicIP }.map { "--public-ip: \($0.message)" }
             + notes.filter { $0.subject == .iptables }.map(\.message)
-            + [portList?.note(self), wayOut].compactMap(\.self)
+            + [portList?.note(self), wayOut].compactMap(\.self) + MachineChecks.checksumNotes(self)
     }
 
     var backend: BackendName?

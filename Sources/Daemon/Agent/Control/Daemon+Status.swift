@@ -4,6 +4,7 @@ internal import Dataplane
 internal import Gossip
 internal import Inspection
 internal import LeaseLedger
+internal import POSIX
 internal import Routing
 
 /// Adds the machine's problems to the status.
@@ -17,6 +18,8 @@ extension Daemon {
         let edited = await nextStartChecks.findings() ?? []
         watchConnections(isAwaited: true)
         facts.firewallProblems = connections.problems(at: clock.now)
+        readChecksumErrors()
+        facts.areChecksumErrorsRising = clock.now < checksumErrors.risingUntil
         var status = view.status
         if !edited.isEmpty { status.settingWarnings = (status.settingWarnings ?? []) + edited }
         status.disconnectedContainers = facts.disconnectedContainers
@@ -26,6 +29,15 @@ extension Daemon {
         status.codes = ProblemList(facts.problems)
         offerReport(status)
         return status
+    }
+
+    /// Compares the kernel's count with the previous reading. A rise lasts 30 seconds, so that requests in a row agree.
+    func readChecksumErrors() {
+        let text = String(decoding: (try? Files.read("/proc/thread-self/net/snmp")) ?? [], as: UTF8.self)
+        let counters = MachineSurvey.packetCounters(in: text)
+        let count = counters["Udp:InCsumErrors", default: 0] &+ counters["Tcp:InCsumErrors", default: 0]
+        if count > checksumErrors.count { checksumErrors.risingUntil = clock.now + .seconds(30) }
+        checksumErrors.count = count
     }
 
     /// Starts the work that may block, each part on its own thread: a stalled disk must not stall gossip.

@@ -10,6 +10,7 @@ extension Daemon {
         // nftables notifies about every change, iptables-legacy about none.
         feedRouting(.audit(hasSilentFirewall: OtherFirewalls.hasLegacyTables))
         watchConnections()
+        readChecksumErrors()
         if !routing.guests.isEmpty || routing.guestProblem != nil {
             Task { [weak self, store = context.store] in await self?.feedRouting(.guests(await store.readGuests())) }
         }

@@ -179,10 +179,11 @@ package enum Detectors {
         return hidesPart && !facts.containers.contains { route.block.contains($0.address) }
     }
 
-    /// The counts say nothing about the present. So they are reported only while probes, which are datagrams, get lost.
+    /// The counts cover all traffic. So they are reported only while they rise and probes, which are datagrams, get lost.
     package static let checksumErrors = Detector(.checksumErrors, all: wrongChecksums).reported { errors, facts in
         guard errors.transport == "UDP", let paths = facts.status?.paths else { return false }
-        return paths.filtered != nil || paths.faults.contains { $0.path.cause == .blocked }
+        let losesProbes = paths.filtered != nil || paths.faults.contains { $0.path.cause == .blocked }
+        return losesProbes && facts.areChecksumErrorsRising
     }
 
     /// Fewer than ten wrong packets are noise, and so is one in ten thousand.

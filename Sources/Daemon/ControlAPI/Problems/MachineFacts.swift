@@ -109,6 +109,7 @@ package struct MachineFacts: Sendable {
     package var forwardsIPv6: Bool?
     /// /proc/net/snmp, by protocol and name: "Udp:InDatagrams".
     package var packetCounters: [String: UInt64] = [:]
+    package var areChecksumErrorsRising = false
 
     // MARK: Other firewalls
 

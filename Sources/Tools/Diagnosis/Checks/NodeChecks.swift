@@ -283,11 +283,18 @@ enum MachineChecks {
             why: "Felt does not need the clock, but certificates, logs and whatever runs in containers do.")
     }
 
+    /// The notes on wrong checksums that feltd does not report. They may be old, or a stranger's.
+    static func checksumNotes(_ facts: Facts) -> [String] {
+        (checksums(facts) == nil ? facts.evidence(of: Detectors.checksumErrors) : []).map {
+            "\($0.wrong) \($0.transport) packets have had wrong checksums since the boot; that matters only if TCP fails"
+        }
+    }
+
     static func checksums(_ facts: Facts) -> Finding? {
         let wrong = facts.evidence(of: Detectors.checksumErrors).map {
             "\($0.wrong) \($0.transport) packets beside \($0.good) good ones"
         }
-        guard !wrong.isEmpty else { return nil }
+        guard !wrong.isEmpty, facts.reported.contains(.checksumErrors) else { return nil }
         // udev applies only the first .link file that matches a device, so the setting has to extend Felt's.
         let folder = "/etc/systemd/network/10-felt.link.d"
         let now = "ethtool -K \(facts.deviceName.asShellWord) tx-checksum-ip-generic off"
@@ -298,7 +305,7 @@ enum MachineChecks {
             why: "A peer's network card does not finish checksums inside VXLAN: ping works, connections hang.",
             fix: .run(
                 "mkdir -p \(folder) && \(lasting) && \(now)",
-                note: "on the peers that send them; the count here then stops rising, and stays until the next boot")
+                note: "on the peers that send them; this finding then ends within a minute")
         )
     }
 }

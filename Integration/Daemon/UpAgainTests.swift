@@ -17,7 +17,7 @@ private func paste(_ command: String, on machine: Machine, startsFeltd: Bool = t
             echo >>\(tools)/starts
             setsid flock --no-fork /run/feltd.lock \(feltd) </dev/null >>\(machine.node.logFile) 2>&1 &
             echo $! >/run/feltd.pid ;;
-        stop*feltd.service | disable*feltd.service)
+        stop*feltd | stop*feltd.service | disable*feltd.service)
             flock -n /run/feltd.lock true || { kill $(cat /run/feltd.pid); flock /run/feltd.lock true; } ;;
         is-active*feltd.service) ! flock -n /run/feltd.lock true ;;
         show*SubState*) \(runs) || echo failed ;;
@@ -221,6 +221,104 @@ extension Integration {
             let accepted = try paste("feltd up --key-file \(lab.keyFile)", on: machine)
             #expect(accepted.succeeded, "\(accepted)")
             try machine.mustRun(["ping", "-c", "1", "-w", "10", lab.nodes[0].addPod().address])
+        }
+
+        /// Replaces the cluster's key, and writes the new one into a file.
+        private func rotateKey(on node: Node, into file: String) throws {
+            let old = try node.leasectl.keys().sealing
+            let new = try node.leasectl.addKey()
+            try node.leasectl.must("key", "use", new.id, "--wait")
+            try node.leasectl.must("key", "remove", old, "--wait")
+            try writeText(try #require(new.key), to: file)
+        }
+
+        @Test func `after a missed rotation, a wrong key file leaves no trace, and the right one works`() async throws {
+            let (lab, machine) = try await member()
+            #expect(try paste("systemctl stop feltd.service", on: machine).succeeded)
+            try await waitUntil("it is missed", lab.nodes[0].leasectl.status().peers.alive) { $0 == 0 }
+            try rotateKey(on: lab.nodes[0], into: "\(lab.folder)/current")
+            let command = "feltd up --key-file \(lab.folder)/current"
+            #expect(try paste(command, on: machine).errors.contains("start feltd and try again"))
+            #expect(try paste("systemctl start feltd.service", on: machine).succeeded)
+            try await waitUntil("feltd answers", try? machine.node.leasectl.status().ready) { $0 == true }
+
+            let digests = ["sh", "-c", "sha256sum /etc/felt/* /var/lib/felt/keys*"]
+            let before = try machine.mustRun(digests).output
+            try lab.writeKey(to: "\(lab.folder)/wrong")
+            // The signal saves the minute's wait, once feltd has stored the wrong key.
+            let script = """
+                cp /var/lib/felt/keys /run/keys
+                feltd up --key-file \(lab.folder)/wrong &
+                while cmp -s /var/lib/felt/keys /run/keys; do sleep 0.1; done
+                kill $!; wait $!
+                """
+            let tried = try paste(script, on: machine)
+            #expect(tried.errors.contains("restored the keys"), "\(tried)")
+            try await waitUntil("feltd answers", try? machine.node.leasectl.status().ready) { $0 == true }
+            #expect(try machine.mustRun(digests).output == before)
+
+            let current = try lab.nodes[0].leasectl.keys().sealing
+            let up = try paste(command, on: machine)
+            #expect(up.succeeded, "\(up)")
+            try machine.mustRun(["ping", "-c", "1", "-w", "10", lab.nodes[0].addPod().address])
+            for node in lab.nodes { #expect(try node.leasectl.keys().keys.map(\.id) == [current]) }
+        }
+
+        @Test func `a machine that has left is told to use a token, and carries no key between clusters`() async throws
+        {
+            let (lab, machine) = try await member()
+            let other = try lab.addNode()
+            try lab.writeKey(to: "\(lab.folder)/other")
+            other.options = DaemonOptions()
+            other.options.keyFile = "\(lab.folder)/other"
+            try await other.bringUp()
+            let keys = try [lab.nodes[0], other, other].map { [try $0.leasectl.keys().sealing] }
+            let token = try other.leasectl.must("token").lines[0]
+            #expect(try paste("feltd up --key-file \(lab.keyFile) && leasectl leave --wait", on: machine).succeeded)
+
+            let mixed = try paste("echo \(token) | feltd up --join -", on: machine)
+            #expect(mixed.errors.contains("join with --unset key-file"), "\(mixed)")
+            let refused = try paste("feltd up --key-file \(lab.folder)/other --join \(other.address)", on: machine)
+            let advice = try #require(refused.errors.firstMatch(of: /`echo TOKEN (.*)`/), "\(refused)").1
+            let moved = try paste("echo \(token) \(advice)", on: machine)
+            #expect(moved.succeeded, "\(moved)")
+            try machine.mustRun(["ping", "-c", "1", "-w", "10", other.addPod().address])
+            #expect(try [lab.nodes[0], other, machine.node].map { try $0.leasectl.keys().keys.map(\.id) } == keys)
+        }
+
+        @Test func `doctor's advice for a lost key file keeps the machine in its cluster`() async throws {
+            let lab = try await Lab.cluster(nodes: 1)
+            let machine = try await Machine(lab.addNode())
+            let join = "feltd up --name shop --key-file /etc/key --join \(lab.nodes[0].address)"
+            let doctor = try paste("cp -p \(lab.keyFile) /etc/key; \(join); rm /etc/key; leasectl doctor", on: machine)
+            let advice = try #require(doctor.output.firstMatch(of: /restore the file[^`]*`([^`]*)`/), "\(doctor)").1
+            let up = try paste(String(advice), on: machine)
+            #expect(up.succeeded, "\(up)")
+            try machine.mustRun(["ping", "-c", "1", "-w", "10", lab.nodes[0].addPod().address])
+        }
+
+        @Test func `the manual brings back a machine that a wrong key file has cut off`() async throws {
+            let (lab, machine) = try await member()
+            let file = "\(lab.folder)/current"
+            // The machine's stored token keeps the key that this removes.
+            try rotateKey(on: lab.nodes[0], into: file)
+            #expect(try paste("feltd up --key-file \(file)", on: machine).succeeded)
+            let before = try machine.node.leasectl.status()
+            let current = try machine.node.leasectl.keys().sealing
+            try lab.writeKey(to: file)
+            #expect(try paste("systemctl stop feltd.service; systemctl start feltd.service", on: machine).succeeded)
+            try await waitUntil("it has lost the key", (try? machine.node.leasectl.keys().sealing) ?? current) {
+                $0 != current
+            }
+
+            let token = try lab.nodes[0].leasectl.must("token").lines[0]
+            let steps = try DocumentationBlock.labelled("wrong key")[0].text.replacing("TOKEN", with: token)
+            let back = try paste("set -e\n\(steps)", on: machine)
+            #expect(back.succeeded, "\(back)")
+            try machine.mustRun(["ping", "-c", "1", "-w", "10", lab.nodes[0].addPod().address])
+            #expect(try machine.node.leasectl.status().nodeID == before.nodeID)
+            #expect(try machine.node.leasectl.status().lease == before.lease)
+            for node in lab.nodes { #expect(try node.leasectl.keys().keys.map(\.id) == [current]) }
         }
 
         @Test func `a subnet that is taken is named with its holder, and a free one is used`() async throws {

@@ -4,9 +4,9 @@ extension Integration {
     /// Everything that the documentation names exists, and the commands that it tells readers to run work.
     @Suite(.serialized) struct DocumentationTests {
         /// The labels of runnable blocks. The blocks labelled `lab` run here, the others in the tests in Containers,
-        /// FlannelMoveTests, WalkThroughTests, RecipeTests, test-many.sh and test-image.sh.
+        /// FlannelMoveTests, WalkThroughTests, RecipeTests, UpAgainTests, test-many.sh and test-image.sh.
         private static let labels = Set(
-            ["lab", "podman", "docker", "nspawn", "hook"] + FlannelMoveTests.Step.allCases.map(\.rawValue)
+            ["lab", "podman", "docker", "nspawn", "hook", "wrong key"] + FlannelMoveTests.Step.allCases.map(\.rawValue)
                 + WalkThrough.Step.allCases.map(\.rawValue) + RecipeTests.Step.allCases.map(\.rawValue)
                 + ["seal", "invite", "user-data", "approve", "playbook"].map { "many \($0)" } + imageLabels)
         private static let imageLabels = [

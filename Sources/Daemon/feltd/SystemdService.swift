@@ -35,11 +35,13 @@ enum SystemdService {
         try run("systemctl", "daemon-reload")
         try enable()
         // `restart --no-block` would leave the previous process running for a moment, and it would answer.
-        try run("systemctl", "stop", unit)
+        try stop()
         // While the start is queued, systemd would still show how the last one ended.
         _ = try? run("systemctl", "reset-failed", unit)
         try run("systemctl", "start", "--no-block", unit)
     }
+
+    static func stop() throws(StartFailure) { try run("systemctl", "stop", unit) }
 
     /// Returns once a service that is starting runs, or has failed.
     static func awaitStart() { _ = try? run("systemctl", "start", unit) }

@@ -1,3 +1,4 @@
+import FoundationEssentials
 import LeaseLedger
 import LeaseStore
 import POSIX
@@ -46,6 +47,22 @@ import Testing
         #expect(Preflight(configuration).unconfirmedKeys == "\(folder)/keys")
         configuration.discovers = true
         #expect(Preflight(configuration).unconfirmedKeys == nil)
+    }
+
+    @Test func `a foreign key file would mix with the machine's keys if its first key was removed`() throws {
+        var stored = ring(of: 7)
+        _ = stored.state.follow(KeyRing(sealing: ClusterKey()))
+        try KeysFile.write(stored.encoded, in: folder)
+        let settings = try NetworkSettingsRequest().resolved()
+        try LeaseStore(stateDirectory: folder).saveSettings(clusterID: 7, settings, agreed: true)
+        for first in [key, ClusterKey()] {
+            let lines = [first, ClusterKey()].map { Data($0.bytes).base64EncodedString() + "\n" }
+            try Files.write(Array(lines.joined().utf8), to: "\(folder)/file")
+            let flags: [Setting: [String]] = [.stateDir: [folder], .keyFile: ["\(folder)/file"]]
+            let checks = Preflight(try FeltdConfiguration(flags: flags, environment: [:], hostName: nil))
+            #expect(checks.hasForeignKeyFile)
+            #expect(checks.mixesKeys == (first == key))
+        }
     }
 
     @Test func `a key file is foreign only if it would replace all keys in use`() throws {

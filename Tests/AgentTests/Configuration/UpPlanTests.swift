@@ -32,7 +32,7 @@ import Testing
         case succeedsUnverified
         /// The new settings stay, or return after the previous ones have been tried.
         case keeps, bringsBack
-        case takesBack, abandons
+        case takesBack, restoresKeys, abandons
     }
 
     struct Row: Sendable, CustomTestStringConvertible {
@@ -209,7 +209,25 @@ import Testing
         Row("Ctrl-C while the previous settings run", [.bind], [.working, .silent, .interrupted], .takesBack),
     ]
 
-    static let rows = firstJoins + moves + checks + changes
+    private static let foreignKeyFiles = [
+        Row("the current key after a missed rotation", [.keyFile], [.silent, .working], restarted),
+        Row("the same on a metered site", [.keyFile], [.silent, .meteredSite], restarted),
+        Row("the same while containers' packets are lost", [.keyFile], [.silent, .withoutPaths], .keeps),
+        Row("a key that nobody answers", [.keyFile], [.silent, .silent, .silent], .restoresKeys),
+        Row("the same on a hub", [.keyFile], [.silentHub, .silentHub, .silentHub], .restoresKeys),
+        Row("a key file that feltd cannot read", [.keyFile], [.silent, .exited, .silent], .restoresKeys),
+        Row("Ctrl-C while a key is tried", [.keyFile], [.silent, .interrupted, .interrupted], .restoresKeys),
+        Row("a key while metered peers are alive", [.keyFile], [.hubOfMeteredPeers], .refuses(status: 1)),
+        Row("a key while the contact answers", [.keyFile], [.meteredSite], .refuses(status: 1)),
+        Row("a key after leave", [.keyFile], [.silent], .refuses(status: 1)) { $0.next.hasLeft = true },
+        Row("a key beside a new token's", [.keyFile], [.silent], .refuses(status: 1)) { $0.next.mixesKeys = true },
+    ].map { row in
+        var row = row
+        row.request.next.hasForeignKeyFile = true
+        return row
+    }
+
+    static let rows = firstJoins + moves + checks + changes + foreignKeyFiles
 
     @Test(arguments: rows) func `feltd up undoes only its own change, and only if that did the harm`(row: Row) throws {
         let service = Service(row.seen.dropFirst().map(Self.snapshot)[...])
@@ -222,7 +240,7 @@ import Testing
             case .done: outcome = .succeeds(restarts: !plan.restartReasons.isEmpty)
             case .kept: outcome = .keeps
             case .abandoned: outcome = .abandons
-            case .takenBack: outcome = .takesBack
+            case .takenBack: outcome = plan.triesKeyFile ? .restoresKeys : .takesBack
             case .broughtBack: outcome = .bringsBack
             }
         } catch {
@@ -232,7 +250,7 @@ import Testing
         #expect(service.snapshots.isEmpty)
         let stored: UpPlan.Settings =
             switch row.outcome {
-            case .refuses, .takesBack, .abandons: .previous
+            case .refuses, .takesBack, .restoresKeys, .abandons: .previous
             case .succeeds, .succeedsUnverified, .keeps, .bringsBack: .new
             }
         #expect(service.stored == stored)

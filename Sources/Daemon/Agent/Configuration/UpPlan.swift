@@ -56,6 +56,7 @@ package struct UpSnapshot: Sendable {
 
 /// The service that an `UpPlan` is carried out on.
 package protocol UpService {
+    /// If the plan tries a key file, the previous settings include the machine's keys.
     /// - Parameter failure: why the files change again. Nil at first.
     func write(_ settings: UpPlan.Settings, after failure: UpSnapshot?) throws(StartFailure)
     /// Runs feltd with the settings that were written last, and waits for the goal.
@@ -109,6 +110,8 @@ package struct UpPlan: Sendable {
     }
 
     package let request: Request
+    /// Whether a new key file replaces all keys, as after a missed rotation. A member's answer has to confirm it.
+    package let triesKeyFile: Bool
     /// Why feltd has to restart. Empty if it does not.
     package private(set) var restartReasons: [String]
     private var otherChanges: [String] = []
@@ -136,12 +139,13 @@ package struct UpPlan: Sendable {
             let isStored = problem == request.stored?.networkProblem
             if !isStored || request.isEdited { throw refusal(problem, isStored: isStored) }
         }
-        if request.changed.contains(.keyFile), request.next.hasForeignKeyFile,
-            request.next.knowsPeers || before.isMember
-        {
-            throw refusal(
-                "--key-file: holds no key of this machine's cluster, so the machine would lose it; give a file with the "
-                    + "cluster's key, or add the new key with `leasectl key add` first", isStored: false)
+        let hasPeers = request.next.knowsPeers || before.isMember
+        triesKeyFile = request.changed.contains(.keyFile) && request.next.hasForeignKeyFile && hasPeers
+        if triesKeyFile, let obstacle = request.obstacleToForeignKey(before.status) {
+            throw refusal("--key-file: \(obstacle)", isStored: false)
+        }
+        if request.next.changesCluster, request.next.mixesKeys {
+            throw refusal("--key-file: holds other keys than the token; join with --unset key-file", isStored: false)
         }
         if request.changed.contains(.join), let path = request.next.unconfirmedKeys {
             throw refusal(
@@ -157,7 +161,7 @@ package struct UpPlan: Sendable {
         self.request = request
         isMember = before.isMember || !request.isActive && request.next.knowsPeers && !request.next.changesCluster
         // Only a member has peers to lose.
-        expected = before.isMember ? before.state : min(before.state, .refused)
+        expected = triesKeyFile ? .unreached : before.isMember ? before.state : min(before.state, .refused)
         restartReasons = request.changed.map { "\(request.unset.contains($0) ? "remove" : "store") \($0.flag)" }
         if !request.isActive { restartReasons.append("start feltd") }
         if request.isEdited { restartReasons.append("apply the edited files") }
@@ -190,8 +194,9 @@ package struct UpPlan: Sendable {
 
         // The change may have done harm. The previous settings have to show that.
         try service.write(.previous, after: after)
-        let retried = service.start(with: .previous) { $0.state >= max(expected, .unanswered) }
-        if retried.state > after.state || retried.state == .interrupted { return (.takenBack, after) }
+        let goal = triesKeyFile ? .unanswered : max(expected, .unanswered)
+        let retried = service.start(with: .previous) { $0.state >= goal }
+        if triesKeyFile || retried.state > after.state || retried.state == .interrupted { return (.takenBack, after) }
         try service.write(.new, after: after)
         try service.restart()
         return (.broughtBack, after)
@@ -209,6 +214,20 @@ package struct UpPlan: Sendable {
 }
 
 extension UpPlan.Request {
+    /// Why a key file that holds none of the machine's keys cannot be tried. Nil if it can.
+    fileprivate func obstacleToForeignKey(_ status: StatusInfo?) -> String? {
+        if next.hasLeft || status?.state == .departed {
+            return "a machine that has left needs a token: run `echo TOKEN | feltd up --join - --unset key-file`"
+        }
+        guard isActive, let status else { return "holds none of this machine's keys; start feltd and try again" }
+        if status.uplink?.contactAnswers ?? (status.peers.alive > 0) {
+            return "holds no key of this machine's cluster, so the machine would lose it; give a file with the "
+                + "cluster's key, or add the new key with `leasectl key add` first"
+        }
+        guard next.mixesKeys else { return nil }
+        return "its key was removed on this machine, or is not the token's; see \"A wrong key file\" in the manual"
+    }
+
     /// Whether the command replaces or removes the setting that feltd's warning names, as a flag or as a key.
     fileprivate func mends(_ warning: StatusInfo.Note) -> Bool {
         changed.contains { setting in

@@ -76,17 +76,18 @@ package struct KeyFileError: Error, Hashable, Sendable, CustomStringConvertible 
 
     package var description: String {
         let name = "key file \(shownPath(path))"
-        let advice = "make one with: head -c 32 /dev/urandom | base64"
+        // A new key would cut a member off.
+        let advice = "restore the file or copy a member's, or keep the stored keys with `feltd up --unset key-file`"
         switch problem {
         case .file(.system(let failure)) where failure.code == ENOENT: return "\(name) does not exist; \(advice)"
         case .file(let problem): return "key file \(SecretFileError(path: shownPath(path), problem))"
-        case .empty: return "\(name) holds no key; write one base64 key of 32 bytes a line"
+        case .empty: return "\(name) holds no key; \(advice)"
         case .tooMany(let count):
             return "\(name) holds \(count) keys, and only the first \(KeyRingState.maxKeys) can be used; remove some"
         case .notBase64(let line):
-            return "\(name), line \(line), is not base64; write one base64 key of 32 bytes a line"
+            return "\(name), line \(line), is not base64; \(advice)"
         case .wrongLength(let line, let length):
-            return "\(name), line \(line), is a key of \(length) bytes; a key has \(ClusterKey.length): \(advice)"
+            return "\(name), line \(line), is a key of \(length) bytes instead of \(ClusterKey.length); \(advice)"
         }
     }
 }

@@ -2,26 +2,32 @@ internal import Glibc
 internal import LeaseStore
 internal import POSIX
 
-/// Removes the key ring that a failed join leaves behind.
+/// Removes the key ring that a failed join leaves behind, or restores the one that a wrong key file has replaced.
 ///
 /// feltd stores a token's key before any member has answered. Started without the token, it would then create a second
 /// cluster with the ID and the key of the first.
 package struct KeyRingCleanup: Sendable {
     private let stateDirectory: String
-    /// The cluster of the ring that the machine had before. That ring is never removed.
-    private let previousCluster: UInt64?
+    /// The ring that the machine had before. It is never removed.
+    private let previous: KeyRingFile?
 
     /// Call this before feltd starts.
     package init(stateDirectory: String) {
         self.stateDirectory = stateDirectory
-        previousCluster = (try? KeyRingFile.read(in: stateDirectory))?.clusterID
+        previous = try? KeyRingFile.read(in: stateDirectory)
     }
 
     /// Call this after feltd has stopped.
     package func run() {
-        guard let ring = KeyRingFile.unconfirmed(in: stateDirectory), ring.clusterID != previousCluster else { return }
+        guard let id = KeyRingFile.unconfirmed(in: stateDirectory)?.clusterID, id != previous?.clusterID else { return }
         unlink(KeysFile.copy(in: stateDirectory).path)
         unlink(KeyRingFile.path(in: stateDirectory))
+    }
+
+    /// Call this after feltd has stopped.
+    package func restore() throws(StartFailure) {
+        guard let previous else { return }
+        do { try KeysFile.write(previous.encoded, in: stateDirectory) } catch { throw StartFailure("\(error)") }
     }
 }
 

@@ -6,7 +6,7 @@ struct ClusterTies: Sendable {
     /// Whether this machine knows a peer, a flannel machine, or another member in the roster.
     private let knowsOthers: Bool
     private let hasRunContainers: Bool
-    private let hasLeft: Bool
+    let hasLeft: Bool
 
     init(hasPeers: Bool, flannelLeases: [FlannelLease], roster: Roster?, claim: Claim?, own: NodeRecord?) {
         knowsOthers = hasPeers || !flannelLeases.isEmpty || roster?.machines.count ?? 0 > 1

@@ -16,6 +16,9 @@ package struct Preflight: Sendable {
     var changesCluster = false
     /// Whether --key-file would replace all keys of the machine's cluster.
     var hasForeignKeyFile = false
+    /// Whether other keys would be in use beside the file's. A member that answered under one would adopt them all.
+    var mixesKeys = false
+    var hasLeft = false
     /// Whether the store holds another machine's record.
     var knowsPeers = false
     /// Whether root may open gossip's port, but the service may not.
@@ -43,11 +46,15 @@ package struct Preflight: Sendable {
             configuration, in: keys?.clusterID ?? state.clusterID, with: settings,
             port: state.own?.record?.record.endpoint.port, ties: ClusterTies(state, keys: keys))
         knowsPeers = !state.peers.isEmpty
-        if !changesCluster, let path = configuration.keyFile, !InputFile.isStream(path),
+        guard let keys, let path = configuration.keyFile, !InputFile.isStream(path),
             let list = try? KeyFile(path: path).load().keys
-        {
-            hasForeignKeyFile = keys?.isForeign(list, tokenKey: configuration.token?.key) ?? false
-        }
+        else { return }
+        let tokenKey = configuration.token?.key
+        hasForeignKeyFile = !changesCluster && keys.isForeign(list, tokenKey: tokenKey)
+        var ring = changesCluster ? KeyRingState(list) : keys.state
+        _ = ring.follow(list)
+        if let tokenKey, configuration.token?.invitation == nil { _ = ring.join(with: tokenKey) }
+        mixesKeys = !ring.ring.keys.allSatisfy(list.keys.contains)
     }
 
     /// - Parameter port: the port on which the running feltd listens.
@@ -65,6 +72,7 @@ package struct Preflight: Sendable {
         if let path = configuration.keyFile, !InputFile.isStream(path) {
             do { _ = try KeyFile(path: path).load() } catch { objection = StartFailure("--key-file: \(error)") }
         }
+        hasLeft = ties.hasLeft
         needsPrivilegedPort = configuration.bindPort < 1_024
         do { try Self.checkNetwork(configuration, port: port) } catch { networkProblem = "\(error)" }
     }

@@ -357,9 +357,10 @@ package struct NetlinkSocket: ~Copyable {
 
     /// Makes all changes of nftables or none. It takes them only in one datagram, between the two marks of a
     /// transaction.
+    /// - Parameter generation: the kernel refuses with ERESTART unless the ruleset still has this one.
     /// - Returns: the kernel's first refusal, with the index of the request if one is at fault.
     mutating func transact(
-        _ operation: String, _ changes: [TableRequest], family: UInt8
+        _ operation: String, _ changes: [TableRequest], family: UInt8, generation: UInt32? = nil
     ) throws(NetlinkError) -> (request: Int?, error: NetlinkError)? {
         // The marks need room, too.
         let size = changes.reduce(1024) { $0 + $1.size }
@@ -369,7 +370,9 @@ package struct NetlinkSocket: ~Copyable {
         }
         let mark = nfgenmsg(nfgen_family: 0, version: 0, res_id: UInt16(NFNL_SUBSYS_NFTABLES).bigEndian)
         // NFNL_MSG_BATCH_BEGIN.
-        let begin = appendRequest(Int(NLMSG_MIN_TYPE), flags: 0, mark) { _ in }
+        let begin = appendRequest(Int(NLMSG_MIN_TYPE), flags: 0, mark) { message in
+            if let generation { message.put(Int(NFNL_BATCH_GENID.rawValue), generation.bigEndian) }
+        }
         let header = nfgenmsg(nfgen_family: family, version: 0, res_id: 0)
         for change in changes {
             requests.append(type: change.type, flags: change.flags, sequence: sequence, header: header) { message in

@@ -7,13 +7,29 @@ extension FirewallTable {
     /// `nft list ruleset` cannot save the match. nft 1.1.7 prints it in the middle of the rule, and then refuses the
     /// whole file. Earlier versions leave it out, so nobody could tell whose rule it is once the file is loaded.
     package func convertCommentMatches(_ comment: String) throws(NetlinkError) {
-        let requests = try Self.dump("rules", NFT_MSG_GETRULE, NFT_MSG_NEWRULE, in: self) { _, rule in
-            replacement(for: rule, ifCommented: comment)
-        }
-        guard !requests.isEmpty else { return }
+        try change { () throws(NetlinkError) in try replacements(ofRulesCommented: comment) }
+    }
+
+    private static let maxAttempts = 4
+
+    /// Sends the requests only if the ruleset has not changed since they were derived from it, and else derives them
+    /// again. After an `iptables-restore`, a handle may belong to another rule.
+    func change(by derive: () throws(NetlinkError) -> [TableRequest]) throws(NetlinkError) {
         var socket = try NetlinkSocket(family: NETLINK_NETFILTER)
-        if let refusal = try socket.transact("change the table \(name)", requests, family: family) {
-            throw refusal.error
+        for attempt in 1...Self.maxAttempts {
+            let generation = try socket.rulesetGeneration()
+            let requests = try derive()
+            guard !requests.isEmpty else { return }
+            let operation = "change the table \(name)"
+            let refusal = try socket.transact(operation, requests, family: family, generation: generation)
+            guard let error = refusal?.error else { return }
+            guard error.code == ERESTART, attempt < Self.maxAttempts else { throw error }
+        }
+    }
+
+    func replacements(ofRulesCommented comment: String) throws(NetlinkError) -> [TableRequest] {
+        try Self.dump("rules", NFT_MSG_GETRULE, NFT_MSG_NEWRULE, in: self) { _, rule in
+            replacement(for: rule, ifCommented: comment)
         }
     }
 
@@ -42,6 +58,18 @@ extension FirewallTable {
         var request = TableRequest(NFT_MSG_NEWRULE, table: name, attributes)
         request.flags = NLM_F_REPLACE
         return request
+    }
+}
+
+extension NetlinkSocket {
+    /// The number that each transaction of nftables raises.
+    fileprivate mutating func rulesetGeneration() throws(NetlinkError) -> UInt32 {
+        let operation = "read the ruleset's generation"
+        let answer = try ask(operation, NFT_MSG_GETGEN.type, nfgenmsg()) { _ in }.get()
+        guard let generation = answer.payload.aligned(from: 4).number(NFTA_GEN_ID.rawValue) else {
+            throw NetlinkError(operation: operation, code: EBADMSG)
+        }
+        return generation
     }
 }
 

@@ -88,7 +88,7 @@ extension IPTables {
             _ = try FirewallCommand.run(["\(family.keyword)tables-restore", "--wait", "5", "--noflush"], script)
         }
         for name in Set(wanted.rules.map(\.rule.table)) where !isLegacy {
-            // The rules work all the same if the kernel refuses.
+            // The rules work all the same if the kernel refuses, and the next check tries again.
             try? FirewallTable(family: UInt8(family.number), name: name).convertCommentMatches(wanted.comment)
         }
         return script != nil

@@ -83,6 +83,26 @@ extension Integration {
             #expect(try rules() == before)
         }
 
+        @Test func `a test datagram reaches no application, even with IP options`() async throws {
+            let lab = try await Lab.cluster(nodes: 2)
+            let pods = try lab.nodes.map { try $0.addPod() }
+            let box = try await lab.mailbox(in: pods[0].namespace)
+            try await pods[1].namespace.reaches(pods[0].address)
+            let sender = #"""
+                import socket
+                for text in (b"felt test packet", b"\nanother text\n"):
+                    for options in (b"", bytes([1, 1, 1, 0])):
+                        sender = socket.socket(type=socket.SOCK_DGRAM)
+                        sender.setsockopt(socket.IPPROTO_IP, socket.IP_OPTIONS, options)
+                        data = text.replace(b"text", b"%d" % len(options))
+                        sender.sendto(data, ("\#(pods[0].address)", \#(Mailbox.port)))
+                """#
+            try pods[1].namespace.run("python3", "-c", sender)
+            let others: Set = ["another 0", "another 4"]
+            try await waitUntil("the other datagrams have arrived", box.messages) { $0.isSuperset(of: others) }
+            #expect(box.messages == others)
+        }
+
         @Test func `a machine forwards for its containers, and for others only if it is a router`() async throws {
             let lab = try Lab(nodes: 2)
             let node = lab.nodes[0]

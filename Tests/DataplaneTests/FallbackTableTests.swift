@@ -41,7 +41,8 @@ import Testing
             rules.masqueradedNetworks = [try AnyIPBlock(parsing: isIPv4 ? "172.17.0.0/16" : "fd17::/64")]
             rules.published = isIPv4 ? [] : [machine, try AnyIPAddress(parsing: "2001:db8::2")]
             rules.interfaces = Interfaces(
-                networks: [network], uplinks: ["eth0", "a\"b"], uplinkBridges: ["eth0"], pointToPointExits: ["a\"b"],
+                networks: [network], uplinks: ["eth0", "a\"b"], uplinkBridges: ["eth0"], sideBridges: ["eth0"],
+                stackedExits: ["eth1"], pointToPointExits: ["a\"b"],
                 recognisesBridged: true, exits: ["eth0", "eth1", "a\"b"],
                 flannelSubnets: isIPv4 ? [try AnyIPBlock(parsing: "10.42.0.0/24")] : [],
                 overlaps: [.init(name: "eth1", address: machine, lan: own)], guarded: ["eth0", "br0"],
@@ -63,12 +64,12 @@ import Testing
     ) throws {
         try inPrivateNamespace {
             for contents in try allRules(family).map(\.contents) {
-                try contents.load(as: "felt")
+                try contents.load(as: "felt", bridges: ["br-0123456789ab"])
                 // Only nft remembers how a set was declared.
                 let type = family == .v4 ? "ipv4_addr" : "ipv6_addr"
                 let byNFT = try shell("nft list ruleset").replacing(
                     "typeof \(family.keyword) saddr", with: "type \(type)")
-                try contents.write(as: "felt") { _ in [] }
+                try contents.write(as: "felt", bridges: ["br-0123456789ab"]) { _ in [] }
                 let byNetlink = try shell("nft list ruleset")
                 let difference = byNetlink.split(separator: "\n").difference(from: byNFT.split(separator: "\n"))
                 #expect(Array(difference) == [])
@@ -106,7 +107,8 @@ import Testing
     @Test(.needs(.namespaces)) func `without counters and NAT a table drops what it dropped before`() throws {
         try inPrivateNamespace {
             let whole = try allRules(.v4)[0].contents
-            try whole.leavingOut([.counters, .chain("postrtg"), .chain("sources")]).write(as: "felt") { _ in [] }
+            let nat = ["postrtg", "sources", "confined_target"].map(TableDraft.Part.chain)
+            try whole.leavingOut(Set(nat + [.counters])).write(as: "felt") { _ in [] }
             let listing = try shell("nft list ruleset")
             #expect(!listing.contains("counter"))
             #expect(!listing.contains("type nat"))

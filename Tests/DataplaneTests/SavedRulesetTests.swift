@@ -123,12 +123,19 @@ import Testing
         ])
     func `a saved ruleset loads again, and its rules mean the same`(backend: Backend, network: String) throws {
         try withUnderlay {
+            let bridges = ["br-0123456789ab", "brücke+1", "vmbr1"]
+            for (number, name) in bridges.enumerated() {
+                try shell("ip link add \(name) up type bridge && ip addr add 172.18.\(number).1/24 dev \(name)")
+            }
+            try shell("ip route add default dev vmbr1 metric 999")
             try Machine(backend, network: network).start(sharingChains: network.hasSuffix("/16"))
             let before = try ownRules()
             #expect(before.count > 200)
             try saveAndLoad()
             let changed = try ownRules().symmetricDifference(before)
             #expect(changed.isEmpty, "\(changed.sorted().joined(separator: "\n"))")
+            let trusted = try shell("nft list set ip felt bridges")
+            #expect(bridges.map { trusted.contains("\"\($0)\"") } == [true, true, false])
         }
     }
 

@@ -38,6 +38,10 @@ extension Daemon {
 
     func checkInterfaces() {
         let worker = context.firewall
+        Task { [weak self] in
+            // A check of the firewall tries again, and reports a lasting failure.
+            do { try await worker.bridges.update() } catch { await self?.feedReconciler(.rulesChanged) }
+        }
         Task { [weak self] in if await worker.isOutdated() { await self?.feedReconciler(.rulesChanged) } }
     }
 

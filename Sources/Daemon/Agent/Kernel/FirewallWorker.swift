@@ -13,6 +13,7 @@ actor FirewallWorker {
     private var keeper: FirewallKeeper
     private var role: IPv6Role
     nonisolated let members: MemberSets
+    nonisolated let bridges: BridgeWorker
     private let isCheckQueued = Atomic(false)
     private let instance: Instance
     private let nameFiles: NameFiles
@@ -29,8 +30,11 @@ actor FirewallWorker {
         instance = configuration.instance
         nameFiles = NameFiles(runDirectory: configuration.runDirectory)
         role = IPv6Role(stateDirectory: stateDirectory)
+        let trusted = TrustedBridges()
+        bridges = BridgeWorker(trusted)
         keeper = FirewallKeeper(
-            instance: instance, members: members, bootRules: BootRules(stateDirectory: stateDirectory))
+            instance: instance, members: members, bridges: trusted,
+            bootRules: BootRules(stateDirectory: stateDirectory))
     }
 
     /// Whether the machine's interfaces need other rules now. False if an earlier call is about to find that out.
@@ -104,6 +108,27 @@ actor FirewallWorker {
         LastQueryRoute.keep(onlyIfNeeded: !plan.hasOnlyNames)
         try NameFiles.replace(nameFiles.server, with: Array("\(names.suffix) \(names.port)\n".utf8))
         diverts = true
+    }
+}
+
+/// Updates the `TrustedBridges` on its own thread, even while the `FirewallWorker` waits for a tool.
+actor BridgeWorker {
+    private let executor = ThreadExecutor()
+    private let bridges: TrustedBridges
+    private let isUpdateQueued = Atomic(false)
+
+    nonisolated var unownedExecutor: UnownedSerialExecutor { executor.asUnownedSerialExecutor() }
+
+    init(_ bridges: TrustedBridges) { self.bridges = bridges }
+
+    /// Does nothing if an earlier call is about to begin.
+    nonisolated func update() async throws(FirewallError) {
+        if !isUpdateQueued.exchange(true, ordering: .acquiringAndReleasing) { try await updateNow() }
+    }
+
+    private func updateNow() throws(FirewallError) {
+        isUpdateQueued.store(false, ordering: .releasing)
+        try bridges.update()
     }
 }
 

@@ -8,6 +8,7 @@ package import Netlink
 package struct FirewallKeeper {
     private let instance: Instance
     private let members: MemberSets
+    private let bridges: TrustedBridges
     private var tables: TrafficTableKeeper
     private var bootRules: BootRules?
     private var access: AccessTableKeeper
@@ -37,12 +38,16 @@ package struct FirewallKeeper {
     /// The rules that a check leaves to the caller. Nil if it puts them into the network's own tables.
     package private(set) var untracking: Untracking?
 
-    package init(instance: Instance, members: MemberSets = MemberSets(), bootRules: BootRules? = nil) {
+    package init(
+        instance: Instance, members: MemberSets = MemberSets(), bridges: TrustedBridges = TrustedBridges(),
+        bootRules: BootRules? = nil
+    ) {
         self.instance = instance
         self.members = members
+        self.bridges = bridges
         self.bootRules = bootRules
-        tables = TrafficTableKeeper(instance: instance, members: members)
-        access = AccessTableKeeper(instance: instance)
+        tables = TrafficTableKeeper(instance: instance, members: members, bridges: bridges)
+        access = AccessTableKeeper(instance: instance, bridges: bridges)
     }
 
     /// Whether the machine's interfaces or the members need other rules than at the last check. Starts no program.
@@ -77,6 +82,7 @@ package struct FirewallKeeper {
         note = nil
         skippedRule = nil
         guardedGuests = nil
+        let trust = Result { () throws(FirewallError) in try bridges.update(for: plan) }
         // Other firewalls can take a second, so the allow rules come first if their filter is in place already.
         var early = isVouched(plan) ? keepAccess(of: plan) : nil
         let wasUnpaired = unpaired
@@ -100,6 +106,7 @@ package struct FirewallKeeper {
         let boot = tables.bootScripts[.v4].map { $0 + (tables.bootScripts[.v6] ?? "") + access.bootScript }
         if let boot { try bootRules?.keep(boot) }
         let isChanged = try results.map { result throws(FirewallError) in try result.get() }.contains(true)
+        try trust.get()
         if boot?.isEmpty == false, !FirewallCommand.isInstalled("nft") {
             throw .noBootRules
         }

@@ -17,6 +17,11 @@ struct Interfaces: Hashable, Sendable {
     var uplinks: [String] = []
     /// The uplinks that are bridges.
     var uplinkBridges: [String] = []
+    /// Those of `uplinkBridges` that are not the underlay.
+    var sideBridges: [String] = []
+    /// The exits on top of a bridge with a network card, such as VLANs. With br_netfilter, prerouting may see their
+    /// packets as the bridge's, so that bridge is an uplink even without an address.
+    var stackedExits: [String] = []
     /// The exits without ARP, such as a modem or a VPN. Their routes need no gateway.
     var pointToPointExits: [String] = []
     /// See `BridgedPackets`.
@@ -44,6 +49,36 @@ struct Interfaces: Hashable, Sendable {
     var ipv6Forwarding: IPv6Forwarding?
 }
 
+/// One reading of the kernel's interfaces, without the loopback interface and IPv6's link-local addresses.
+struct LinkSurvey {
+    let links: [Link]
+    let addresses: [Int32: [InterfaceAddress]]
+    /// The interfaces with a default route, and the bridges with a port that belongs to no container or virtual machine.
+    let outward: Set<Int32>
+
+    init(_ netlink: inout NetlinkSocket) throws(NetlinkError) {
+        // The links come last, so a bridge that gets a card and then an address is never seen with the address alone.
+        addresses = Dictionary(
+            grouping: try netlink.allAddresses().filter { $0.address.v6?.isLinkLocal != true }, by: \.interfaceIndex)
+        let defaults = try netlink.allRoutes { $0.destination.prefixLength <= 1 }.map(\.interfaceIndex)
+        links = try netlink.links().filter { !$0.isLoopback }.sorted { $0.name < $1.name }
+        outward = LAN.bridges(among: links).union(defaults)
+    }
+
+    func hasAddress(_ link: Link, in subnet: AnyIPBlock?) -> Bool {
+        addresses[link.index, default: []].contains { subnet?.contains($0.address) == true }
+    }
+
+    func isUplink(_ link: Link, for runtimes: RuntimeRules) -> Bool {
+        link.name == runtimes.underlay || outward.contains(link.index) && !hasAddress(link, in: runtimes.ownSubnet)
+    }
+
+    func outwardBridge(below link: Link) -> String? {
+        guard let lower = link.peerIndex, link.peerNamespace == nil, outward.contains(lower) else { return nil }
+        return links.first { $0.index == lower && $0.kind == "bridge" }?.name
+    }
+}
+
 extension Interfaces {
     /// - Parameter networks: the other Felt networks on this machine, if the plan is for IPv4.
     init(for plan: FirewallPlan, beside networks: [AnyIPBlock]) throws(NetlinkError) {
@@ -52,11 +87,8 @@ extension Interfaces {
         let others = family == .v4 ? networks : try IPv6Forwarding.networks(&netlink).filter { $0 != plan.network }
         let networks = [plan.network] + others
         self.init(networks: networks, recognisesBridged: BridgedPackets.areRecognisable)
-        let links = try netlink.links().filter { !$0.isLoopback }.sorted { $0.name < $1.name }
-        let addresses = Dictionary(
-            grouping: try netlink.allAddresses().filter { $0.address.v6?.isLinkLocal != true }, by: \.interfaceIndex)
-        let defaults = try netlink.allRoutes { $0.destination.prefixLength <= 1 }.map(\.interfaceIndex)
-        let outward = LAN.bridges(among: links).union(defaults)
+        let survey = try LinkSurvey(&netlink)
+        let (links, addresses, outward) = (survey.links, survey.addresses, survey.outward)
         let isRouter = family == .v6 || Forwarding.isOnForAll
         let tunnels = links.filter { $0.kind == "vxlan" && plan.runtimes.devices.contains($0.name) }
         let tunnelAddresses = tunnels.flatMap { addresses[$0.index] ?? [] }.map(\.address)
@@ -64,9 +96,9 @@ extension Interfaces {
             let (own, isTunnel) = (addresses[link.index] ?? [], plan.runtimes.devices.contains(link.name))
             guard !own.isEmpty || isTunnel else { continue }
             let isBridge = link.kind == "bridge"
-            let hasContainers = own.contains { plan.runtimes.ownSubnet?.contains($0.address) == true }
+            let hasContainers = survey.hasAddress(link, in: plan.runtimes.ownSubnet)
             let inFamily = own.filter { $0.address.family == family }
-            let isUplink = link.name == plan.runtimes.underlay || outward.contains(link.index) && !hasContainers
+            let isUplink = survey.isUplink(link, for: plan.runtimes)
             let isInside =
                 isBridge || isTunnel
                 || (inFamily.isEmpty ? own : inFamily).allSatisfy { entry in
@@ -98,6 +130,14 @@ extension Interfaces {
             if !isTunnel { guarded.append(link.name) }
             if isBridge { guardedBridges.append(link.name) }
         }
+        for link in links where exits.contains(link.name) {
+            guard let bridge = survey.outwardBridge(below: link), !ownBridges.contains(bridge) else { continue }
+            stackedExits.append(link.name)
+            guard !uplinks.contains(bridge) else { continue }
+            uplinks.append(bridge)
+            uplinkBridges.append(bridge)
+        }
+        sideBridges = uplinkBridges.filter { $0 != plan.runtimes.underlay }
         guard family == .v6 else { return }
         // A runtime's bridges and the containers' links have no router behind them.
         let outer = links.filter { link in

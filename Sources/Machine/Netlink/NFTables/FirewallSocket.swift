@@ -10,8 +10,6 @@ package struct FirewallSocket: ~Copyable {
 
     private var socket: NetlinkSocket
 
-    /// A request with this many pairs of addresses fits the socket's buffer.
-    private static let maxElements = 512
     private let family: IPFamily
     private var header: nfgenmsg { nfgenmsg(nfgen_family: UInt8(family.number), version: 0, res_id: 0) }
 
@@ -24,23 +22,10 @@ package struct FirewallSocket: ~Copyable {
 
     package mutating func elements(of set: String, in table: String) throws(NetlinkError) -> Set<Element> {
         let length = family.bitWidth / 8
-        let lists: [[Element]] = try socket.dump(
-            "set \(set)", NFT_MSG_GETSETELEM.type, header, nil, answer: NFT_MSG_NEWSETELEM.type,
-            names: [table, set]
-        ) { message in
-            let list = message.payload.aligned(from: 4).nested(NFTA_SET_ELEM_LIST_ELEMENTS.rawValue)
-            return list.map { list in
-                AttributeList(list).compactMap { element -> Element? in
-                    guard let key = element.value.nested(NFTA_SET_ELEM_KEY.rawValue, NFTA_DATA_VALUE.rawValue) else {
-                        return nil
-                    }
-                    return [key.prefix(length), key.dropFirst(length)].compactMap {
-                        UnsafeRawBufferPointer(rebasing: $0).ip
-                    }
-                }
-            }
+        let elements = try socket.keys(of: set, in: FirewallTable(family: header.nfgen_family, name: table)) { key in
+            [key.prefix(length), key.dropFirst(length)].compactMap { UnsafeRawBufferPointer(rebasing: $0).ip }
         }
-        return Set(lists.joined())
+        return Set(elements)
     }
 
     package mutating func add(_ elements: Set<Element>, to set: String, in table: String) throws(NetlinkError) {
@@ -54,9 +39,8 @@ package struct FirewallSocket: ~Copyable {
     private mutating func change(
         _ kind: nf_tables_msg_types, _ elements: [Element], _ set: String, _ table: String
     ) throws(NetlinkError) {
-        for start in stride(from: 0, to: elements.count, by: Self.maxElements) {
-            let part = Array(elements[start...].prefix(Self.maxElements))
-            let request = TableRequest(kind, table: table, TableAttribute.elements(part, of: set))
+        let keys = elements.map { $0.flatMap(\.networkBytes) }
+        for request in TableRequest.elements(kind, keys, of: set, in: table) {
             let refusal = try socket.transact("change the set \(set)", [request], family: header.nfgen_family)
             if let refusal { throw refusal.error }
         }
@@ -103,6 +87,26 @@ package struct FirewallSocket: ~Copyable {
                 guard error.code == ENOENT else { throw error }
             }
         }
+    }
+}
+
+extension NetlinkSocket {
+    /// The keys of a set's elements.
+    mutating func keys<Key>(of set: String, in table: FirewallTable, _ read: (UnsafeRawBufferPointer) -> Key)
+        throws(NetlinkError) -> [Key]
+    {
+        let header = nfgenmsg(nfgen_family: table.family, version: 0, res_id: 0)
+        let lists: [[Key]] = try dump(
+            "set \(set)", NFT_MSG_GETSETELEM.type, header, nil, answer: NFT_MSG_NEWSETELEM.type,
+            names: [table.name, set]
+        ) { message in
+            let list = message.payload.aligned(from: 4).nested(NFTA_SET_ELEM_LIST_ELEMENTS.rawValue)
+            guard let list else { return nil }
+            return AttributeList(list).compactMap {
+                $0.value.nested(NFTA_SET_ELEM_KEY.rawValue, NFTA_DATA_VALUE.rawValue).map(read)
+            }
+        }
+        return Array(lists.joined())
     }
 }
 

@@ -164,6 +164,10 @@ struct RuleExpression {
 
     static var masquerade: Self { Self("masq", []) }
 
+    static func storeMeta(_ key: nft_meta_keys) -> Self {
+        Self("meta", [.number(NFTA_META_KEY, key), .number(NFTA_META_SREG, register)])
+    }
+
     static var untrack: Self { Self("notrack", []) }
 
     static func count(in counter: Substring) -> Self {

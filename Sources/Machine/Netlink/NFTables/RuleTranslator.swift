@@ -38,10 +38,15 @@ struct RuleTranslator {
         ("ct state related", [.connection(NFT_CT_STATE)] + hasAny(of: 0x04)),
         ("ct state new", [.connection(NFT_CT_STATE)] + hasAny(of: 0x08)),
         ("ct status dnat", [.connection(NFT_CT_STATUS)] + hasAny(of: 0x20)),
+        ("ct status snat", [.connection(NFT_CT_STATUS)] + hasAny(of: 0x10)),
+        ("ct status confirmed", [.connection(NFT_CT_STATUS)] + hasAny(of: 0x08)),
         ("ct status snat,dnat", [.connection(NFT_CT_STATUS)] + hasAny(of: 0x30)),
         ("ct status & dnat == 0", [.connection(NFT_CT_STATUS)] + hasNone(of: 0x20)),
         ("ip protocol 17", [.load(.ipv4Protocol), .compare([17])]),
         ("meta iif 0", [.meta(NFT_META_IIF), .compare([0, 0, 0, 0])]),
+        // PACKET_OTHERHOST (linux/if_packet.h).
+        ("meta pkttype other", [.meta(NFT_META_PKTTYPE), .compare([3])]),
+        ("meta pkttype set other", [.constant([3]), .storeMeta(NFT_META_PKTTYPE)]),
         ("fib saddr type local", address(NFTA_FIB_F_SADDR, is: RTN_LOCAL)),
         ("fib saddr type != local", address(NFTA_FIB_F_SADDR, is: RTN_LOCAL, NFT_CMP_NEQ)),
         ("fib daddr type local", address(NFTA_FIB_F_DADDR, is: RTN_LOCAL)),
@@ -134,7 +139,10 @@ struct RuleTranslator {
             let isOwnSource = skip("\(ip) saddr")
             expressions.append(isOwnSource ? .load(.source(family)) : .constant(try nextAddress()))
             expressions.append(.translate(NFT_NAT_SNAT, family))
-        case "dnat" where skip("to"): expressions += [.constant(try nextAddress()), .translate(NFT_NAT_DNAT, family)]
+        case "dnat" where skip("to"):
+            let isOwnDestination = skip("\(ip) daddr")
+            expressions.append(isOwnDestination ? .load(.destination(family)) : .constant(try nextAddress()))
+            expressions.append(.translate(NFT_NAT_DNAT, family))
         case "ct" where skip("original ip daddr"): try compareAddress(.connection(NFT_CT_DST_IP, isReply: false))
         case "ct" where skip("reply ip saddr"): try compareAddress(.connection(NFT_CT_SRC_IP, isReply: true))
         case ip where skip("saddr"): try translateAddress(.source(family))
@@ -149,6 +157,10 @@ struct RuleTranslator {
     private var ip: Substring { family == .v4 ? "ip" : "ip6" }
 
     private mutating func compareName(_ load: RuleExpression) throws {
+        if words.first?.hasPrefix("@") == true {
+            expressions += [load, .isElement(of: try nextWord().dropFirst())]
+            return
+        }
         let relation = nextRelation()
         let name = try nextQuoted()
         guard name != "*" else { throw UnknownWord() }

@@ -25,8 +25,6 @@ package struct TableDraft {
     private let table: FirewallTable
     private var requests: [(request: TableRequest, part: Part?)] = []
 
-    /// An attribute holds less than 64 KiB.
-    private static let maxElements = 512
     /// NF_INET_* (linux/netfilter.h).
     private static let hooks = ["prerouting", "input", "forward", "output", "postrouting"]
     /// nft(8), "Standard priority names".
@@ -52,17 +50,25 @@ package struct TableDraft {
     }
 
     package mutating func addSet(_ name: String, of addresses: [AnyIPAddress], in family: IPFamily) {
-        // The kernel stores the type only for nft, whose TYPE_IPADDR is 7 and TYPE_IP6ADDR 8.
-        add(
-            NFT_MSG_NEWSET,
-            [
-                .text(NFTA_SET_NAME, name), .number(NFTA_SET_KEY_TYPE, family == .v4 ? 7 : 8),
-                .number(NFTA_SET_KEY_LEN, family.bitWidth / 8), .number(NFTA_SET_ID, requests.count),
-            ])
-        for start in stride(from: 0, to: addresses.count, by: Self.maxElements) {
-            let elements = addresses[start...].prefix(Self.maxElements).map { [$0] }
-            add(NFT_MSG_NEWSETELEM, TableAttribute.elements(elements, of: name))
-        }
+        // nft's TYPE_IPADDR is 7, and TYPE_IP6ADDR 8.
+        addSet(name, type: family == .v4 ? 7 : 8, length: family.bitWidth / 8, keys: addresses.map(\.networkBytes))
+    }
+
+    package mutating func addSet(_ name: String, ofInterfaces names: [String]) {
+        // Without this, nft lists each name as "": NFTNL_UDATA_SET_KEYBYTEORDER, its length, and BYTEORDER_HOST_ENDIAN.
+        let byteOrder = TableAttribute.bytes(NFTA_SET_USERDATA, [0, 4] + UInt32(1).bytesInMemory)
+        // nft's TYPE_IFNAME is 41.
+        addSet(name, type: 41, length: 16, keys: names.map(\.paddedName), more: [byteOrder])
+    }
+
+    /// - Parameter type: the kernel stores it only for nft.
+    private mutating func addSet(_ name: String, type: Int, length: Int, keys: [[UInt8]], more: [TableAttribute] = []) {
+        let attributes: [TableAttribute] = [
+            .text(NFTA_SET_NAME, name), .number(NFTA_SET_KEY_TYPE, type), .number(NFTA_SET_KEY_LEN, length),
+            .number(NFTA_SET_ID, requests.count),
+        ]
+        add(NFT_MSG_NEWSET, attributes + more)
+        requests += TableRequest.elements(NFT_MSG_NEWSETELEM, keys, of: name, in: table.name).map { ($0, nil) }
     }
 
     /// - Parameter hook: as in nft, such as "filter hook input priority filter - 10". Nil for a chain to which others
@@ -138,6 +144,20 @@ struct TableRequest {
         self.attributes = [.text(NFTA_TABLE_NAME, table)] + attributes
     }
 
+    /// An attribute holds less than 64 KiB, and a request with this many pairs of addresses fits a socket's buffer.
+    private static let maxElements = 512
+
+    /// The requests that add or remove these elements of a set.
+    static func elements(_ kind: nf_tables_msg_types, _ keys: [[UInt8]], of set: String, in table: String) -> [Self] {
+        stride(from: 0, to: keys.count, by: maxElements).map { start in
+            let list = keys[start...].prefix(maxElements).map {
+                TableAttribute.nested(NFTA_LIST_ELEM, [.data(NFTA_SET_ELEM_KEY, $0)])
+            }
+            return Self(
+                kind, table: table, [.text(NFTA_SET_ELEM_LIST_SET, set), .nested(NFTA_SET_ELEM_LIST_ELEMENTS, list)])
+        }
+    }
+
     /// At least the bytes of its message.
     var size: Int { attributes.reduce(32) { $0 + 8 + $1.value.count } }
 }
@@ -147,11 +167,6 @@ extension TableAttribute {
     static func comment(_ comment: String) -> Self {
         let text = comment.utf8.prefix(127) + [0]
         return bytes(NFTA_RULE_USERDATA, [0, UInt8(text.count)] + text)
-    }
-
-    static func elements(_ elements: [[AnyIPAddress]], of set: String) -> [Self] {
-        let keys = elements.map { nested(NFTA_LIST_ELEM, [data(NFTA_SET_ELEM_KEY, $0.flatMap(\.networkBytes))]) }
-        return [text(NFTA_SET_ELEM_LIST_SET, set), nested(NFTA_SET_ELEM_LIST_ELEMENTS, keys)]
     }
 }
 

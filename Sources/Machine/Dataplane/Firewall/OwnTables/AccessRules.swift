@@ -138,14 +138,18 @@ package struct AccessRules: Hashable, Sendable {
             }
         }
         rules += interfaces.uplinks.map { "iifname \($0.asInterface) goto from_peer" }
-        rules += matching("saddr", ingress.ownPrefixes, "meta iifkind \"bridge\" accept")
+        rules += matching("saddr", ingress.ownPrefixes, "\(TrustedBridges.isInput) accept")
         rules += matching("saddr", ingress.ownPrefixes, "fib saddr . iif oif exists accept")
-        rules += ["iifname \"lo\" accept", "meta iifkind \"bridge\" fib saddr . iif oif exists accept"]
+        rules += ["iifname \"lo\" accept", "\(TrustedBridges.isInput) fib saddr . iif oif exists accept"]
         if interfaces.recognisesBridged {
             rules += betweenForeignSubnets.map { "meta iifkind \"bridge\" \($0) fib daddr type != local accept" }
         }
-        rules += ["meta iifkind \"bridge\" \(Self.denial)", "goto from_peer"]
-        return Chain(name: "untunnelled", rules: rules)
+        rules += ["\(TrustedBridges.isInput) \(Self.denial)", "\(BridgedPackets.isConfined) accept"]
+        let mayBeBridged = "meta iifkind \"bridge\" fib daddr type != local"
+        // At boot there may be no filter that has confined these.
+        rules += matching("saddr", ingress.ownPrefixes, "\(mayBeBridged) \(BridgedPackets.confinement)")
+        rules += ingress.networks.map { "\(isForeign("daddr", in: $0)) \(mayBeBridged) accept" }
+        return Chain(name: "untunnelled", rules: rules + ["goto from_peer"])
     }
 
     /// Judges the packets that `untunnelled` could not tell from `BridgedPackets`.
@@ -157,6 +161,9 @@ package struct AccessRules: Hashable, Sendable {
         for name in interfaces.lateUplinks {
             rules += ingress.networks.map { "iifname \(name.asInterface) \(isForeign("daddr", in: $0)) goto from_peer" }
         }
+        // `untunnelled` has checked these sources.
+        rules += matching("saddr", ingress.ownPrefixes, "accept")
+        rules += ingress.networks.map { "\(isForeign("daddr", in: $0)) \(TrustedBridges.isNotInput) goto from_peer" }
         rules += betweenForeignSubnets.map { "\($0) \(Self.denial)" }
         let hook = "filter hook postrouting priority filter - 3"
         return [

@@ -4,6 +4,7 @@ internal import Netlink
 /// Keeps the table of `AccessRules` in place, or else a `Barrier` that cuts this machine's containers off.
 struct AccessTableKeeper {
     private let instance: Instance
+    private let bridges: TrustedBridges
     /// What was last put or found in place.
     private var kept: TableContents?
     /// Whether the kernel has taken the table only without its counters.
@@ -13,7 +14,10 @@ struct AccessTableKeeper {
     /// For felt-guard.service.
     private(set) var bootScript = ""
 
-    init(instance: Instance) { self.instance = instance }
+    init(instance: Instance, bridges: TrustedBridges = TrustedBridges()) {
+        self.instance = instance
+        self.bridges = bridges
+    }
 
     /// - Returns: whether anything was changed.
     mutating func keep(_ rules: AccessRules, on interfaces: Interfaces) throws(FirewallError) -> Bool {
@@ -29,17 +33,18 @@ struct AccessTableKeeper {
         let isChanged =
             kept ?? contents != contents || (try? TableListing.read(table, nil)).map(contents.matches) != true
         do {
-            if isChanged { try contents.load(as: table) }
+            if isChanged { try contents.load(as: table, bridges: bridges.names) }
         } catch {
             // Rules that have been lifted must not stay.
             if !rules.plan.restricts { _ = try? Self.remove { $0 == table } }
             guard error.isRefusal, bare() != contents else { throw error }
             contents = bare()
-            try contents.load(as: table)
+            try contents.load(as: table, bridges: bridges.names)
             lacksCounters = true
         }
         kept = contents
         countingTable = rules.plan.restricts ? FirewallTable(family: FirewallTable.bothFamilies, name: table) : nil
+        if let countingTable { bridges.keep(in: countingTable) }
         if rules.plan.restricts { try open(rules.identity) }
         return isChanged
     }

@@ -22,6 +22,12 @@ struct TableContents: Equatable {
     var chains: [Chain] = []
     var family = "ip"
 
+    /// Whether the table has the set of `TrustedBridges`.
+    var listsBridges: Bool {
+        let reference = "@\(TrustedBridges.set)".utf8
+        return chains.contains { $0.rules.contains { $0.utf8.contains(reference) } }
+    }
+
     /// The input for `nft -f -`. It replaces an existing table atomically, and adds the table first because deleting a
     /// missing one is an error.
     func script(for table: String) -> String {
@@ -30,10 +36,17 @@ struct TableContents: Equatable {
 
     /// Writes the table atomically. Deleting one makes nft wait 20 ms for the kernel, so a new table is only added.
     /// - Parameters:
+    ///   - bridges: the trusted ones.
     ///   - more: further commands for the same transaction.
     ///   - timeout: see `FirewallCommand.run`.
-    func load(as table: String, with more: String = "", timeout: Duration? = nil) throws(FirewallError) {
-        let text = exists(table) ? script(for: table) : definition(of: table)
+    func load(as table: String, bridges: [String] = [], with more: String = "", timeout: Duration? = nil)
+        throws(FirewallError)
+    {
+        var text = exists(table) ? script(for: table) : definition(of: table)
+        if !bridges.isEmpty, listsBridges {
+            let names = bridges.map { "\"\($0)\"" }.joined(separator: ", ")
+            text += "add element \(family) \(table) \(TrustedBridges.set) { \(names) }\n"
+        }
         _ = try FirewallCommand.run(["nft", "-f", "-"], text + more, timeout: timeout)
         // If the kernel refuses this, nft's encoding is better than none.
         for chain in chains where chain.distrustsNFT { try? rewrite(chain, in: table) }
@@ -49,10 +62,13 @@ struct TableContents: Equatable {
     }
 
     /// Writes the table atomically over netlink. Its sets must hold single addresses.
-    func write(as table: String, with elements: (MemberSets.Name) -> [AnyIPAddress]) throws(TableDraft.Failure) {
+    func write(as table: String, bridges: [String] = [], with elements: (MemberSets.Name) -> [AnyIPAddress])
+        throws(TableDraft.Failure)
+    {
         var draft = TableDraft(FirewallTable(family: number, name: table), replaces: exists(table))
         for counter in counters { draft.addCounter(counter) }
         for set in sets { draft.addSet(set.rawValue, of: elements(set), in: ipFamily ?? .v4) }
+        if listsBridges { draft.addSet(TrustedBridges.set, ofInterfaces: bridges) }
         for chain in chains { try draft.addChain(chain.name, hook: chain.hook) }
         for chain in chains {
             for (rule, comment) in zip(chain.rules, comments(of: chain)) {
@@ -74,6 +90,7 @@ struct TableContents: Equatable {
     private func definition(of table: String) -> String {
         var lines = ["table \(family) \(table) {"] + counters.map { "counter \($0) { }" }
         lines += sets.map { $0.declaration(in: ipFamily ?? .v4) }
+        if listsBridges { lines.append("set \(TrustedBridges.set) { type ifname; }") }
         for chain in chains {
             lines.append("chain \(chain.name) {")
             if let hook = chain.hook { lines.append("    type \(hook); policy accept;") }

@@ -23,6 +23,9 @@ package struct PacketFilter: Hashable, Sendable {
 
     private typealias Chain = TableContents.Chain
 
+    /// Keeps NAT away from confined packets. A kernel without NAT does not need it.
+    static let untranslatingChain = "confined_target"
+
     /// False with --no-tunnel-filter.
     var admitsOnlyMembers: Bool
     /// Whether allow rules depend on the sources. Then --allow-from lets no host pass for a member.
@@ -70,7 +73,9 @@ package struct PacketFilter: Hashable, Sendable {
 
     func chains(on interfaces: Interfaces) -> [TableContents.Chain] {
         var chains = clampsSegments ? [segments] : []
-        if admitsOnlyMembers || ingress.refusesCleartext { chains += arriving(interfaces) + routed(interfaces) }
+        if admitsOnlyMembers || ingress.refusesCleartext {
+            chains += arriving(interfaces) + routed(interfaces) + confining
+        }
         if admitsOnlyMembers { chains += encapsulated(interfaces) + decapsulated + sizeErrors + [tunnelled] }
         if guardsExits { chains.append(leaving(interfaces)) }
         return chains
@@ -80,6 +85,7 @@ package struct PacketFilter: Hashable, Sendable {
     private var own: [AnyIPBlock] { ingress.ownPrefixes.filter { $0.family == network.family } }
     private var ip: String { network.family.keyword }
     private static let answers = ["ct direction reply accept", "ct state related accept"]
+    private static let hasRouteBack = "fib saddr . iif oif exists"
     private func subnetMask(_ family: IPFamily) -> AnyIPAddress {
         family.mask(family == .v4 ? ipv4SubnetLength : IPv6Pool.subnetLength)
     }
@@ -190,27 +196,60 @@ package struct PacketFilter: Hashable, Sendable {
         }
         let isForeign = own.map { "\(ip) saddr != \($0) \(ip) daddr != \($0) " }.joined()
         direct += interfaces.lateUplinks.map { "iifname \($0.asInterface) \(isForeign)fib daddr type != local accept" }
+        for name in interfaces.sideBridges {
+            // A container's packet that has left by another card is tracked already. A forged one must not begin a
+            // connection, whose answers would pass.
+            direct += own.map { "iifname \(name.asInterface) \(ip) saddr \($0) ct status confirmed goto confine" }
+        }
         direct += interfaces.uplinks.map { "iifname \($0.asInterface) goto outside" }
         // This machine's containers, of any network.
-        direct.append("meta iifkind \"bridge\" accept")
-        direct += own.map { "\(ip) saddr \($0) fib saddr . iif oif exists accept" } + ["goto outside"]
+        direct.append("\(TrustedBridges.isInput) accept")
+        // Routed containers, and those on a bridge that feltd has not seen yet.
+        direct += own.map { "\(ip) saddr \($0) \(Self.hasRouteBack) accept" }
+        direct += ["meta iifkind \"bridge\" goto other_bridge", "goto outside"]
+        // A bridged packet is tracked too, so a stranger could forge the request that it answers.
+        let routableAnswers = Self.answers.map { "\(Self.hasRouteBack) \($0)" }
         return [
             Chain(name: "arriving", hook: ConnectionCounters.trackedHook, rules: all),
-            Chain(name: "untunnelled", rules: direct), outside,
+            Chain(name: "untunnelled", rules: direct),
+            Chain(name: "outside", rules: outside(answers: Self.answers, refusal: \.verdict)),
+            Chain(name: "other_bridge", rules: outside(answers: routableAnswers) { _ in "goto confine" }),
+        ]
+    }
+
+    /// Lets a refused packet cross its bridge, and go nowhere else. Its destination must not be translated, because
+    /// br_netfilter would then hand it to this machine.
+    private var confining: [Chain] {
+        let drop = Drop.outsiders.verdict
+        let translated = ["ct direction original ct status dnat \(drop)", "ct direction reply ct status snat \(drop)"]
+        return [
+            // The last rule stands in if the kernel refuses the one before.
+            Chain(name: "confine", rules: translated + [BridgedPackets.confinement, drop]),
+            // The first chain that sets a connection's destination decides, and none can have a lower priority.
+            Chain(
+                name: Self.untranslatingChain, hook: "nat hook prerouting priority -199",
+                rules: ["\(BridgedPackets.isConfined) dnat to \(ip) daddr"]),
+            Chain(
+                name: "confined_input", hook: "filter hook input priority filter - 10",
+                rules: ["\(BridgedPackets.isConfined) \(drop)"]),
         ]
     }
 
     /// Judges the packets that `untunnelled` could not tell from `BridgedPackets`.
     private func routed(_ interfaces: Interfaces) -> [Chain] {
         guard !interfaces.lateUplinks.isEmpty else { return [] }
-        var rules = own.map { "\(ip) daddr \($0.quickMatch()) accept" } + ["ct status dnat accept"]
+        // Such an exit takes a confined packet back if it has the exit's hardware address.
+        var rules = interfaces.stackedExits.flatMap { name in
+            own.map { "iifname \(name.asInterface) \(ip) saddr \($0) goto outside" }
+        }
+        rules += own.map { "\(ip) daddr \($0.quickMatch()) accept" } + ["ct status dnat accept"]
         for overlap in interfaces.overlaps {
             let name = overlap.name.asInterface
             rules.append("oifname \(name) \(ip) daddr \(overlap.lan) accept")
             rules.append("iifname \(name) \(ip) saddr \(overlap.lan) \(ip) daddr != \(network) accept")
         }
         let sides = ingress.refusesCleartext || ingress.isFenced ? ["daddr", "saddr"] : ["daddr"]
-        for name in interfaces.lateUplinks {
+        for name in interfaces.lateUplinks + interfaces.stackedExits {
             rules += sides.map { "iifname \(name.asInterface) \(ip) \($0) \(network) goto outside" }
         }
         return [Chain(name: "routed", hook: "filter hook postrouting priority filter - 3", rules: rules)]
@@ -218,8 +257,7 @@ package struct PacketFilter: Hashable, Sendable {
 
     /// Accepts the containers' usual packets with fewer steps. `untunnelled` would accept each of them too.
     private func shortcuts(_ interfaces: Interfaces) -> [String] {
-        let isInside = interfaces.uplinks.map { "iifname != \($0.asInterface) " }.joined()
-        let fromContainers = own.map { "\(ip) saddr \($0.quickMatch()) \(isInside)meta iifkind \"bridge\" accept" }
+        let fromContainers = own.map { "\(ip) saddr \($0.quickMatch()) \(TrustedBridges.isInput) accept" }
         guard admitsOnlyMembers, ingress.acceptsPlainRoutes, !ingress.refusesCleartext else { return fromContainers }
         let isForeign = own.map { "\(ip) saddr \($0.quickMatch("!=")) " }.joined()
         // A name that is matched by its start could be a tunnel's too.
@@ -231,19 +269,20 @@ package struct PacketFilter: Hashable, Sendable {
     /// Valid only for a source within the cluster's network.
     private var isFromMembersSubnet: String { "\(ip) saddr & \(subnetMask(network.family)) @sources" }
 
-    private var outside: Chain {
-        var rules = ingress.refusesCleartext ? ["\(ip) saddr \(network) \(Drop.cleartext.verdict)"] : []
-        guard admitsOnlyMembers else { return Chain(name: "outside", rules: rules) }
+    /// The rules for packets that come neither from a tunnel nor from this machine's containers.
+    private func outside(answers: [String], refusal: (Drop) -> String) -> [String] {
+        var rules = ingress.refusesCleartext ? ["\(ip) saddr \(network) \(refusal(.cleartext))"] : []
+        guard admitsOnlyMembers else { return rules }
         rules += callers.map { "\($0) accept" }
-        rules += own.map { "\(ip) saddr \($0) \(Drop.outsiders.verdict)" }
+        rules += own.map { "\(ip) saddr \($0) \(refusal(.outsiders))" }
         if ingress.acceptsPlainRoutes {
             rules += ["\(ip) saddr \(network) \(isFromMembersSubnet) accept", "\(ip) saddr @sources accept"]
         }
-        if vouchesForSources { rules.append("\(ip) saddr \(network) \(Drop.outsiders.verdict)") }
+        if vouchesForSources { rules.append("\(ip) saddr \(network) \(refusal(.outsiders))") }
         rules += allowed.map { "\(ip) saddr \($0) accept" }
         // The connections of a banned machine's containers end with the ban.
-        rules += Self.answers.map { "\(ip) saddr != \(network) \($0)" }
-        return Chain(name: "outside", rules: rules + [Drop.outsiders.verdict])
+        rules += answers.map { "\(ip) saddr != \(network) \($0)" }
+        return rules + [refusal(.outsiders)]
     }
 
     /// What may leave unencrypted with auto. The usual packets come first.
@@ -269,7 +308,9 @@ package struct PacketFilter: Hashable, Sendable {
         rules += interfaces.overlaps.map { "oifname \($0.name.asInterface) \(ip) daddr \($0.lan) accept" }
         if !interfaces.uplinkBridges.isEmpty { rules += interfaces.skippingBridged }
         rules += interfaces.uplinks.map { "oifname \($0.asInterface) \(Drop.cleartext.verdict)" }
-        rules += ["meta oifkind \"bridge\" accept"] + own.map { "\(ip) daddr \($0) accept" }
+        rules += own.map { "\(ip) daddr \($0.quickMatch()) accept" } + ["\(TrustedBridges.isOutput) accept"]
+        // Bridged packets. They may be this machine's own, which have left by another card.
+        rules.append("meta oifkind \"bridge\" meta iif 0 accept")
         return Chain(name: "leaving", hook: ConnectionCounters.lateHook, rules: rules + [Drop.cleartext.verdict])
     }
 }

@@ -73,6 +73,8 @@ package struct TrafficRules: Hashable, Sendable {
             chains: chains.merging("forged", into: "untracked_prerouting").merging("redirects", into: "outer")
                 .merging("untracked_output", into: "wireguard_out").merging("early", into: "untracked_prerouting")
                 .merging("late", into: "strays").merging("late", into: "leaving")
+                .merging("confined_input", into: "outer").merging("confined_input", into: "redirects")
+                .merging("confined_input", into: "wireguard_in").merging("confined_input", into: "wireguard_in6")
                 .merging("tracked", into: "arriving"), family: ip)
     }
 

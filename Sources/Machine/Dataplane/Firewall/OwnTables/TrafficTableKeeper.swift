@@ -22,6 +22,7 @@ struct TrafficTableKeeper {
 
     private let instance: Instance
     private let members: MemberSets
+    private let bridges: TrustedBridges
     /// The parts that this kernel has refused.
     private var unsupported: Set<TableDraft.Part> = []
     /// The rules as the kernel listed them after the last check. Comments alone would hide an edit.
@@ -34,10 +35,11 @@ struct TrafficTableKeeper {
     /// For felt-guard.service.
     private(set) var bootScripts: [IPFamily: String] = [:]
 
-    init(instance: Instance, members: MemberSets) {
+    init(instance: Instance, members: MemberSets, bridges: TrustedBridges = TrustedBridges()) {
         self.instance = instance
         self.members = members
-        rescue = TableRescue(members: members)
+        self.bridges = bridges
+        rescue = TableRescue(members: members, bridges: bridges)
     }
 
     /// - Throws: if the kernel has neither the table nor its fallback.
@@ -89,15 +91,16 @@ struct TrafficTableKeeper {
     }
 
     private mutating func place(_ rules: TrafficRules, in table: RulesTable) throws(FirewallError) -> Outcome {
-        let (members, rescue) = (members[rules.network.family], rescue)
+        let (members, bridges, rescue) = (members[rules.network.family], bridges, rescue)
         var planned = rules.contents.leavingOut(unsupported)
         func keepSets(of contents: TableContents) throws(FirewallError) {
+            bridges.keep(in: FirewallTable(family: UInt8(rules.network.family.number), name: table.name))
             do { try members.keep(contents.sets, in: table.name) } catch { throw .failed("\(error)") }
         }
         func load(timeout: Duration?) -> FirewallError? {
             do {
                 let elements = members.script(for: planned.sets, in: table.name)
-                try planned.load(as: table.name, with: elements, timeout: timeout)
+                try planned.load(as: table.name, bridges: bridges.names, with: elements, timeout: timeout)
                 return nil
             } catch {
                 return error
@@ -141,7 +144,9 @@ struct TrafficTableKeeper {
         while true {
             let contents = fallback(for: rules)
             do {
-                return try contents.write(as: table) { members.elements(of: $0, replacing: table).flatMap(\.self) }
+                return try contents.write(as: table, bridges: bridges.names) {
+                    members.elements(of: $0, replacing: table).flatMap(\.self)
+                }
             } catch {
                 guard var part = error.part else { throw error }
                 if case .rule(let rule) = part, rule.contains("counter name") { part = .counters }
@@ -173,6 +178,7 @@ struct TrafficTableKeeper {
         needed.filter?.clampsSegments = false
         let (whole, written) = (needed.contents, needed.contents.leavingOut(unsupported.subtracting([.counters])))
         let incomplete = whole.chains.filter { !written.chains.contains($0) }.map(\.name)
+            .filter { $0 != PacketFilter.untranslatingChain }
         guard !incomplete.isEmpty else { return nil }
         guard incomplete.allSatisfy({ $0.hasPrefix("wireguard_") }) else {
             return .failed(
@@ -189,9 +195,13 @@ struct TrafficTableKeeper {
 /// removal has caused, sees to the rest.
 final class TableRescue: Sendable {
     private let members: MemberSets
+    private let bridges: TrustedBridges
     private let tables = Mutex<[IPFamily: (name: String, fallback: TableContents)]>([:])
 
-    init(members: MemberSets) { self.members = members }
+    init(members: MemberSets, bridges: TrustedBridges) {
+        self.members = members
+        self.bridges = bridges
+    }
 
     func expect(_ fallback: TableContents, as name: String, in family: IPFamily) {
         tables.withLock { $0[family] = (name, fallback) }
@@ -207,7 +217,7 @@ final class TableRescue: Sendable {
             guard (try? FirewallTable(family: UInt8(family.number), name: table.name).rules()) == [] else { continue }
             wasLost = true
             let members = members[family]
-            try? table.fallback.write(as: table.name) {
+            try? table.fallback.write(as: table.name, bridges: bridges.names) {
                 members.elements(of: $0, replacing: table.name).flatMap(\.self)
             }
             try? members.keep(table.fallback.sets, in: table.name)
@@ -231,8 +241,9 @@ extension TrafficRules {
         filter.clampsSegments = false
         filter.callers = []
         let interfaces = Interfaces(
-            uplinks: interfaces.uplinks, uplinkBridges: interfaces.uplinkBridges,
-            recognisesBridged: interfaces.recognisesBridged, overlaps: interfaces.overlaps)
+            uplinks: interfaces.uplinks, uplinkBridges: interfaces.uplinkBridges, sideBridges: interfaces.sideBridges,
+            stackedExits: interfaces.stackedExits, recognisesBridged: interfaces.recognisesBridged,
+            overlaps: interfaces.overlaps)
         var contents = TrafficRules(identity: identity, network: network, filter: filter, interfaces: interfaces)
             .contents
         if !filter.guardsExits { contents.chains.append(filter.leaving(interfaces)) }

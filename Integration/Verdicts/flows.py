@@ -10,10 +10,12 @@ from random import Random
 
 import wire
 from lab import ADDRESSES, CLASSES, NEIGHBOUR_MAC, OWN_MAC
+from setups import CONTAINERS, SECOND
 from taps import LIKE_WIREGUARD, OTHER_PROTOCOLS, Sight, Taps, tracking
 from wire import ACK, ETHERTYPES, FIN, ICMP, ICMPV6, RST, SYN, TCP, UDP, VXLAN_PORT, Address, Packet
 
 NETWORKS = [ip_network("10.244.0.0/16"), ip_network("fd00::/48")]
+SUBNETS = [ip_network("10.244.1.0/24"), ip_network("fd00:0:0:1::/64")]
 PEERS = ["peer's container", "third's container"]
 OWN = ["container", "container", "routed", "gateway", "subnet's ends"]
 # For each place where packets enter: its share of the flows, and its usual sources and destinations.
@@ -27,6 +29,8 @@ ENTRIES = {
     "routed": (2, ["routed"], [*PEERS, "outside"]),
     "lan": (1, ["second LAN"], [*PEERS, "container", "outside"]),
     "vm": (1, ["stranger", *PEERS], [*PEERS, "container"]),
+    "wan": (4, ["outside", "container", *PEERS], [*OWN, *PEERS]),
+    "guest": (2, ["outside", *PEERS], [*OWN, *PEERS]),
 }
 # Those of the allow rules, a published one, DNS and dnsmasq, VXLAN, gossip and WireGuard, and Felt's tests.
 PORTS = [80, 80, 443, 5000, 5000, 22, 8080, 53, 8453, VXLAN_PORT, 8473, 8474, 33434, 33434]
@@ -57,6 +61,9 @@ class Flow:
         self.icmp = ICMP if self.version == 4 else ICMPV6
         self.is_masqueraded = False
         self.has_passed = False
+        self.has_intruder = False
+        # Whether the first packet has got from an untrusted bridge into the cluster, without a member's source.
+        self.has_intruded = False
         self.lines: list[str] = []
 
     def chance(self, probability: float) -> bool:
@@ -81,6 +88,11 @@ class Flow:
         self.is_masqueraded = is_for_cluster and any(end in ADDRESSES["machine"] for end in ends)
         arrival = self.send(client, request)
         self.has_passed = arrival is not None
+        if arrival and self.has_intruder and client.place != "vxlan":
+            setup = self.taps.lab.setup
+            members = [] if setup.tunnel else [each for name in [*PEERS, "peer"] for each in ADDRESSES[name]]
+            is_inside = arrival.place in (*CONTAINERS, "routed") or arrival.outer is not None
+            self.has_intruded = is_inside and request.source not in members
         if not self.chance(0.7 if arrival else 0.15):
             return
         # A request that was dropped gets an answer from anywhere.
@@ -198,7 +210,11 @@ class Flow:
                 outer_how, parts = self.distort(outer)
                 how += f", {outer_how}"
         # A bridge passes a frame for another host on.
-        mac = NEIGHBOUR_MAC if self.chance(0.08) else OWN_MAC
+        mac = NEIGHBOUR_MAC if self.chance(0.5 if place in SECOND else 0.08) else OWN_MAC
+        if any(self.needs_trust(part, place, mac) for part in parts):
+            if not self.taps.lab.setup.has_intruders:
+                return None
+            self.has_intruder = True
         if mac != OWN_MAC:
             how += ", for another hardware address"
         self.lines.append(f"into {place}: {self.describe(packet)} ({how})")
@@ -216,6 +232,21 @@ class Flow:
             tunnel = f" in VXLAN {self.describe(sight.outer, has_ports=False)}" if sight.outer else ""
             self.lines.append(f"    out at {sight.place}: {self.describe(sight.packet)}{tunnel}")
         return copies[0] if copies else None
+
+    def needs_trust(self, packet: Packet, place: str, mac: str) -> bool:
+        """Whether the machine gets this packet for the cluster from an untrusted bridge, and not from a container."""
+        untrusted = self.taps.lab.setup.untrusted
+        if place == "machine":
+            # Its own broadcast comes back through the containers' bridge.
+            return "container" in untrusted and packet.destination == SUBNETS[0].broadcast_address
+        # br_netfilter takes a packet off its bridge if the destination is translated.
+        may_be_translated = self.is_masqueraded or packet.ports[1:] in ((53,), (8080,))
+        is_bridged = mac != OWN_MAC and not may_be_translated
+        if place not in untrusted or is_bridged:
+            return False
+        if any(packet.source in subnet for subnet in SUBNETS):
+            return place not in CONTAINERS or packet.source not in ADDRESSES["container"]
+        return any(packet.destination in network for network in NETWORKS)
 
     # What is written down
 

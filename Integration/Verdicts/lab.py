@@ -15,7 +15,7 @@ from feltlab.felt import ask
 from feltlab.namespaces import Namespaces, enter, inside, ip
 from feltlab.world import WIREGUARD as IS_WIREGUARD
 from feltlab.world import wait_for
-from setups import NO_ROUTER, WIREGUARD, Setup
+from setups import CONTAINERS, FOREIGN, NO_ROUTER, SECOND, UPLINK, WIREGUARD, Event, Setup
 
 NODES = (1, 2, 3)
 # All interfaces of the machine under test have one hardware address. All its neighbours have that of node 2.
@@ -61,6 +61,8 @@ class Lab(Namespaces):
         self.interfaces: list[str] = []
         self.links: list[str] = []
         self.running: list[subprocess.Popen[bytes]] = []
+        # The tables that feltd has replaced while networks came and went.
+        self.reloaded: set[str] = set()
 
     def remove(self) -> None:
         self.kill()
@@ -88,8 +90,11 @@ class Lab(Namespaces):
             self.sysctl(space, "ipv6/conf/*/accept_dad", 0)
         self.sysctl(self.outside, "ipv6/conf/*/disable_ipv6", 1)
 
-        self.connect(setup.uplink, ["uplink", "vm"] if setup.is_uplink_bridge else ["uplink"], "172.30.0.1", "fd01::1")
-        self.connect(setup.foreign_bridge, ["foreign", "foreign2"], "172.17.0.1", "fd02::1")
+        self.connect(setup.uplink, [*UPLINK] if setup.is_uplink_bridge else ["uplink"], "172.30.0.1", "fd01::1")
+        if setup.event not in (Event.NETWORK_APPEARS, Event.NETWORKS_COME_AND_GO):
+            self.add_foreign_bridge()
+        if setup.has_second_bridge:
+            self.add_second_bridge()
         self.connect("eth1", ["lan"], "192.168.9.1", "fd03::1")
         self.connect("cali0", ["routed"])
         ip(self.machine, *(f"route add {address} dev cali0" for address in ADDRESSES["routed"]))
@@ -107,7 +112,55 @@ class Lab(Namespaces):
         daemon.write_key(self.folder / "key")
 
     def add_bridge(self) -> None:
-        self.connect(self.setup.bridge, ["container", "container2"], "10.244.1.1", "fd00:0:0:1::1")
+        self.connect(self.setup.bridge, [*CONTAINERS], "10.244.1.1", "fd00:0:0:1::1")
+
+    def add_foreign_bridge(self) -> None:
+        self.connect(self.setup.foreign_bridge, [*FOREIGN], "172.17.0.1", "fd02::1")
+
+    def add_second_bridge(self, ipv4: str = "", ipv6: str = "") -> None:
+        """A port that is no veth stands for its network card."""
+        self.connect("vmbr1", [*SECOND], ipv4, ipv6)
+        ip(self.outside, "link add cable type veth", f"link add card link cable netns {self.machine} type macvlan")
+        ip(self.machine, "link set card master vmbr1")
+
+    def begin_event(self) -> None:
+        """The part of the setup's event that feltd sees."""
+        event = self.setup.event
+        if event in (Event.UPLINK_RETURNS, Event.UPLINK_LOSES_ADDRESS):
+            ip(self.machine, "link del br0" if event == Event.UPLINK_RETURNS else "addr flush dev br0")
+            wait_for(lambda: "br0 is still an uplink" if '"br0" goto' in self.run("nft list table ip felt") else "", 30)
+        elif event == Event.NETWORKS_COME_AND_GO:
+            before = self.table_handles()
+            for number in range(5):
+                name = f"br-{number}"
+                ip(self.machine, f"link add {name} up type bridge", f"addr add 172.18.{number}.1/24 dev {name}")
+                time.sleep(1)
+                ip(self.machine, f"link del {name}")
+            self.add_foreign_bridge()
+            # A new network may have to wait for so long.
+            time.sleep(1)
+            self.reloaded = {name for name, handle in self.table_handles().items() if before.get(name) != handle}
+
+    def end_event(self) -> None:
+        """The part that follows after feltd has stopped."""
+        event = self.setup.event
+        if event == Event.UPLINK_RETURNS:
+            lines = [f"link add br0 address {OWN_MAC} up type bridge ageing_time 0 mcast_snooping 0"]
+            lines += [f"link set v-{link} master br0" for link in UPLINK]
+            ip(self.machine, *lines, "addr add 172.30.0.1/24 dev br0", "route add default via 172.30.0.254")
+        elif event == Event.UPLINK_LOSES_ADDRESS:
+            # Without a route the kernel would send errors, at a rate that a namespace cannot set.
+            routes = ["default via 192.168.9.2", "::/0 via fd03::2 metric 1"]
+            ip(self.machine, *(f"route add {route}" for route in routes))
+        elif event == Event.SECOND_UPLINK_APPEARS:
+            self.add_second_bridge("198.51.100.1", "2001:db8::1")
+        elif event == Event.NETWORK_APPEARS:
+            self.add_foreign_bridge()
+        elif event == Event.BOOT:
+            self.run("nft -f -", text="flush ruleset\n" + (self.folder / "n1/state/boot.nft").read_text())
+        if event:
+            # The kernel reports a new link's carrier up to a second late.
+            time.sleep(1.5)
 
     def replace_uplink(self) -> None:
         """Makes the uplink the port of a bridge, which takes over its name and its IPv4 address."""
@@ -196,9 +249,11 @@ class Lab(Namespaces):
 
     def freeze(self) -> None:
         """Ends the daemons, and everything else that would make the same packets fare differently in a second run."""
+        self.begin_event()
         self.kill()
         if self.setup.is_bridge_late:
             self.add_bridge()
+        self.end_event()
         if self.setup.is_uplink_replaced:
             self.replace_uplink()
         # The peers' kernels only keep WireGuard's sessions up.
@@ -236,6 +291,10 @@ class Lab(Namespaces):
             if counter := entry.get("counter"):
                 sums[counter["name"]] = sums.get(counter["name"], 0) + counter["packets"]
         return sums
+
+    def table_handles(self) -> dict[str, int]:
+        tables = [entry.get("table") for entry in json.loads(self.run("nft --json list tables"))["nftables"]]
+        return {f"{table['family']} {table['name']}": table["handle"] for table in tables if table}
 
     def objects(self) -> frozenset[str]:
         """The names of all tables, chains, sets and counters."""

@@ -1,6 +1,21 @@
 """The configurations of the machine under test."""
 
 from dataclasses import dataclass
+from enum import Enum, auto
+
+
+class Event(Enum):
+    """What happens to the machine before the first packet."""
+
+    # While feltd runs.
+    UPLINK_LOSES_ADDRESS = auto()
+    NETWORKS_COME_AND_GO = auto()
+    # The bridge is deleted while feltd runs, and returns after it has stopped.
+    UPLINK_RETURNS = auto()
+    # After feltd has stopped.
+    SECOND_UPLINK_APPEARS = auto()
+    NETWORK_APPEARS = auto()
+    BOOT = auto()
 
 
 @dataclass(frozen=True)
@@ -23,6 +38,13 @@ class Setup:
     has_br_netfilter: bool = False
     # With auto, whether the third machine declines plain routes.
     is_mixed: bool = False
+    # A bridge without an address, with a network card and a virtual machine.
+    has_second_bridge: bool = False
+    event: Event | None = None
+    # The links of the bridges that the filter neither trusts nor knows as uplinks.
+    untrusted: tuple[str, ...] = ()
+    # Whether hosts there try to get in. Only their flows may differ, because 0.4.2 let them pass.
+    has_intruders: bool = False
 
     @property
     def has_ipv6(self) -> bool:
@@ -53,6 +75,12 @@ DIRECT = "--direct-routing"
 AUTO = "--backend auto"
 ENCRYPTED = "--backend wireguard"
 
+# The links of each bridge.
+UPLINK = ("uplink", "vm")
+SECOND = ("wan", "guest")
+CONTAINERS = ("container", "container2")
+FOREIGN = ("foreign", "foreign2")
+
 SETUPS = [
     Setup("vxlan", MASQ, VXLAN),
     Setup("vxlan-names", f"{MASQ} {IPV6} {ALLOW}", VXLAN, has_names=True, has_br_netfilter=True),
@@ -60,7 +88,8 @@ SETUPS = [
     Setup("vxlan-rules-names", f"{MASQ} {IPV6}", VXLAN, has_rules=True, has_names=True, is_uplink_bridge=True,
           has_br_netfilter=True),
     Setup("vxlan-unfiltered", f"{MASQ} --no-tunnel-filter", VXLAN, has_rules=True, has_names=True),
-    Setup("vxlan-late-bridge", f"{MASQ} --track-tunnel", VXLAN, has_names=True, bridge="pods", is_bridge_late=True),
+    Setup("vxlan-late-bridge", f"{MASQ} --track-tunnel", VXLAN, has_names=True, bridge="pods", is_bridge_late=True,
+          untrusted=CONTAINERS),
     Setup("vxlan-new-uplink", MASQ, VXLAN, is_uplink_replaced=True),
     Setup("host-gw", f"{HOST_GW} {MASQ} {ALLOW}", is_uplink_bridge=True, has_br_netfilter=True),
     Setup("host-gw-names", f"{HOST_GW} {MASQ}", has_names=True, bridge=""),
@@ -75,4 +104,21 @@ SETUPS = [
     Setup("wireguard-rules", f"{ENCRYPTED} {MASQ} {IPV6}", WIREGUARD, has_rules=True),
     Setup("wireguard-unfiltered", f"{ENCRYPTED} --require-encryption --no-tunnel-filter", WIREGUARD,
           is_uplink_bridge=True, has_br_netfilter=True),
+    Setup("door-second-bridge", f"{MASQ} {IPV6}", VXLAN, has_names=True, has_br_netfilter=True, has_second_bridge=True,
+          untrusted=SECOND, has_intruders=True),
+    Setup("door-second-rules", f"{MASQ} {IPV6}", VXLAN, has_rules=True, has_second_bridge=True, untrusted=SECOND,
+          has_intruders=True),
+    Setup("door-uplink-returns", f"{HOST_GW} {MASQ}", is_uplink_bridge=True, event=Event.UPLINK_RETURNS,
+          untrusted=UPLINK, has_intruders=True),
+    Setup("door-lost-address", f"{HOST_GW} {MASQ}", is_uplink_bridge=True, has_br_netfilter=True,
+          event=Event.UPLINK_LOSES_ADDRESS, untrusted=UPLINK, has_intruders=True),
+    Setup("door-new-uplink", f"{MASQ} {IPV6}", VXLAN, has_br_netfilter=True, event=Event.SECOND_UPLINK_APPEARS,
+          untrusted=SECOND, has_intruders=True),
+    Setup("healthy-boot", f"{MASQ} {IPV6}", VXLAN, has_rules=True, bridge="felt0", is_bridge_late=True,
+          event=Event.BOOT, untrusted=CONTAINERS + FOREIGN),
+    Setup("healthy-vms", f"{HOST_GW} {MASQ} {IPV6}", has_br_netfilter=True, has_second_bridge=True, untrusted=SECOND),
+    Setup("healthy-late-network", f"{MASQ} {IPV6}", VXLAN, has_br_netfilter=True, event=Event.NETWORK_APPEARS,
+          untrusted=FOREIGN),
+    Setup("healthy-compose", f"{MASQ} {IPV6}", VXLAN, has_rules=True, has_br_netfilter=True,
+          foreign_bridge="br-0123456789ab", event=Event.NETWORKS_COME_AND_GO),
 ]  # fmt: skip

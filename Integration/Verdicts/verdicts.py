@@ -2,7 +2,8 @@
 """Sends the same seeded packets through the firewall rules of two builds, and fails if any packet fares differently.
 
 Each build's daemons set up a lab, and are then killed. The comparison covers where each packet comes out, its addresses
-and ports there, its state in connection tracking, the machine's reactions, and the counters of dropped packets. Two
+and ports there, its state in connection tracking, the machine's reactions, and the counters of dropped packets. In
+the setups `door-*`, only the flows of intruders on an untrusted bridge may differ, and none of them may get in. Two
 more checks can be selected like setups: `sabotage` spoils the rules and must see differences, and `upgrade` requires
 that neither build leaves a table or a chain of the other behind. Needs root, and Integration/with-wireguard if this
 kernel lacks WireGuard."""
@@ -35,6 +36,7 @@ MAX_FLOWS = 20_000
 class Outcome:
     flows: list[Flow]
     counters: dict[str, int]
+    reloaded: set[str]
 
 
 @contextmanager
@@ -60,14 +62,15 @@ def play(setup: Setup, programs: Path, options: argparse.Namespace, edit: str = 
             for flow in flows:
                 flow.play()
         growth = {name: count - before[name] for name, count in lab.counters().items()}
-    return Outcome(flows, {name: growth[name] for name in growth if options.all_counters or name in DROP_REASONS})
+    compared = {name: growth[name] for name in growth if options.all_counters or name in DROP_REASONS}
+    return Outcome(flows, compared, lab.reloaded)
 
 
 def changed_flows(former: Outcome, current: Outcome) -> list[str]:
     return [
         f"flow {number}:\n" + "\n".join(line for line in difflib.ndiff(old.lines, new.lines) if line[0] != "?")
         for number, (old, new) in enumerate(zip(former.flows, current.flows, strict=True))
-        if old.lines != new.lines
+        if old.lines != new.lines and not old.has_intruder
     ]
 
 
@@ -75,10 +78,10 @@ def compare(setup: Setup, options: argparse.Namespace) -> tuple[str, list[str]]:
     """Returns a summary and the problems, as the other checks do."""
     former = play(setup, options.former, options)
     current = play(setup, options.programs, options, options.edit.read_text() if options.edit else "")
-    problems = []
+    problems = [f"the table {name} was reloaded" for name in current.reloaded - former.reloaded]
     for name in sorted(former.counters | current.counters):
         old, new = former.counters.get(name, 0), current.counters.get(name, 0)
-        if old != new:
+        if old != new and not setup.has_intruders:
             problems.append(f"the counter {name} grew by {old}, and now by {new}")
     passed = sum(flow.has_passed for flow in former.flows)
     if not 0.1 < passed / options.packets < 0.9:
@@ -86,6 +89,10 @@ def compare(setup: Setup, options: argparse.Namespace) -> tuple[str, list[str]]:
     changed = changed_flows(former, current)
     packets = sum(line.startswith("into") for flow in former.flows for line in flow.lines)
     summary = f"{packets} packets; of {options.packets} flows, {passed} passed and {len(changed)} differ"
+    if setup.has_intruders:
+        intrusions = ["an intruder got in:\n" + "\n".join(flow.lines) for flow in current.flows if flow.has_intruded]
+        summary += f"; {sum(flow.has_intruded for flow in former.flows)} intruders got in, and now {len(intrusions)}"
+        problems += intrusions[: options.show]
     return summary, problems + changed[: options.show]
 
 

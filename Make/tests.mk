@@ -92,7 +92,7 @@ old-docker-test: test-deps build build-tests
 
 # Real applications through a power cut, with Debian's Docker and with Docker 28, and Kubernetes with its pods on Felt.
 # Also the guide's recipes, and all tests of runtimes with the newest podman.
-APPLICATION_PACKAGES = mariadb-server-core mariadb-client-core redis-server nginx-light openssl caddy
+APPLICATION_PACKAGES = mariadb-server-core mariadb-client-core redis-server nginx-light openssl caddy bind9-dnsutils
 DOCKER_SUITE = forky
 application-deps: test-deps runtimes
 	@{ $(call INSTALLED,$(APPLICATION_PACKAGES)); } || \
@@ -104,7 +104,7 @@ application-deps: test-deps runtimes
 
 applications-test: application-deps build build-tests
 	FELT_RUNTIMES=$(CURDIR)/.build/runtimes/bin $(call TESTS,,ApplicationTests RecipeTests /RuntimeTests \
-	    /DeviceRuntimeTests)
+	    /DeviceRuntimeTests SubdomainTests)
 	FELT_RUNTIMES=$(CURDIR)/.build/runtimes/bin Integration/with-wireguard $(call TESTS,,RecipeTests.*proxy)
 	FELT_RUNTIMES=$(CURDIR)/.build/new-docker/bin $(call TESTS,,ApplicationTests ComposeTests)
 	FELT_RUNTIMES=$(CURDIR)/.build/kubernetes/bin $(call TESTS,,KubernetesTests)

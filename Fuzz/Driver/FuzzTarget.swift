@@ -38,6 +38,8 @@ enum FuzzTarget: String, CaseIterable {
     case database
     /// Files in names.d, peers' lists of names, and saved lists.
     case names
+    /// A DNS query at the names' port, over UDP and TCP.
+    case query
     /// A roster, the file that holds it, a recovery code, or a rule's service.
     case roster
     /// Messages under the door key.
@@ -76,6 +78,7 @@ enum FuzzTarget: String, CaseIterable {
         case .row: RowDriver.run(bytes)
         case .database: DatabaseDriver.run(bytes)
         case .names: NameDriver.run(bytes)
+        case .query: QueryDriver.run(bytes)
         case .roster: AccessDriver.roster(bytes)
         case .door: AccessDriver.door(bytes)
         }

@@ -27,7 +27,7 @@ enum NameDriver {
                 precondition(
                     (try? AnyIPAddress(parsing: line.prefix { $0 != " " })).map { subnets[$0.family]?.contains($0) }
                         == true)
-                precondition(line.allSatisfy { "abcdefghijklmnopqrstuvwxyz0123456789_-.: ".contains($0) })
+                precondition(line.allSatisfy { "abcdefghijklmnopqrstuvwxyz0123456789_-.:* ".contains($0) })
                 precondition(line.split(separator: " ").dropFirst().allSatisfy { $0.hasSuffix(".felt.internal") })
             }
         }

@@ -258,8 +258,8 @@ struct WireGuardClientTests {
             services.append(try BackgroundProcess(space.inside(["dnsmasq"] + options), log: "\(lab.folder)/dns.log"))
         }
         let ipv6 = try #require(try shop.giveIPv6(to: shop.pods[0].namespace))
-        let database = try shop.publish("db")
-        try writeText("\(ipv6) db\n", to: "\(shop.runFolder)/names.d/six")
+        let database = try shop.publish("db *.db")
+        try writeText("\(ipv6) db *.db\n", to: "\(shop.runFolder)/names.d/six")
         func lookUp(_ name: String, _ type: String, at server: String, from space: NetworkNamespace) throws -> String {
             try space.attempt(["busybox", "nslookup", "-type=\(type)", name, server]).output
         }
@@ -285,6 +285,9 @@ struct WireGuardClientTests {
             let answer = try lookUp("db.felt.internal", "aaaa", at: resolver, from: laptop)
             #expect(!answer.contains("fd12:"))
             #expect(!answer.contains("NXDOMAIN"))
+            let subdomain = "a.db.\(shop.name).felt.internal"
+            #expect(try lookUp(subdomain, "a", at: resolver, from: laptop).contains(database))
+            #expect(try !lookUp(subdomain, "aaaa", at: resolver, from: laptop).contains("fd12:"))
         }
     }
 

@@ -76,6 +76,25 @@ extension Integration {
             #expect(widening.status == .exited(5), "\(widening)")
         }
 
+        @Test func `one Caddy with subdomains serves two sites to another machine and its containers`() async throws {
+            let lab = try Lab(nodes: 2)
+            let machines = try await cluster(["home", "laptop"], in: lab)
+            let (home, laptop) = (machines[0], machines[1])
+            let sites = ["grafana", "wiki"]
+            let settings = sites.map { "http://\($0).proxy.home.felt.internal {\n respond \($0)\n}\n" }.joined()
+            try home.importImage(
+                "caddy", with: ["caddy"], files: ["Caddyfile": settings], running: "caddy run --config /Caddyfile")
+            try laptop.importImage("client", running: "true")
+            try home.paste("docker run -d --network felt --name proxy --label felt.subdomains=true caddy")
+            for site in sites {
+                let url = "http://\(site).proxy.home.felt.internal"
+                let request = ["curl", "-sS", "-m", "5", "--noproxy", "*", url]
+                try await waitUntil("\(site) answers", laptop.docker.machine.run(request)) { $0.output == site }
+                #expect(
+                    try laptop.paste("docker run --rm --network felt client busybox wget -qO- \(url)").output == site)
+            }
+        }
+
         @Test func `a Compose application finds its Redis on the other machine, and after Redis has moved`()
             async throws
         {

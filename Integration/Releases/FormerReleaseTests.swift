@@ -66,6 +66,13 @@ struct FormerReleaseTests {
         try await upgrade(lab) { for node in lab.nodes where node.program == nil { try await node.expectNames("db") } }
     }
 
+    @Test(.needs(.formerRelease(with: .access)))
+    func `the former release knows a name that has subdomains`() async throws {
+        let lab = try await mixedCluster(Backend.vxlan.rawValue)
+        try lab.nodes[1].publish("proxy *.proxy web")
+        try await lab.nodes[0].expectNames("proxy", "web")
+    }
+
     @Test func `the former release is asked for a report only if it can give one, and has a name`() async throws {
         let lab = try await mixedCluster(Backend.vxlan.rawValue)
         try await lab.waitConverged()

@@ -29,14 +29,15 @@ for machine in 1 2; do
     on $machine "systemctl enable --quiet --now docker felt-network@docker
         tar -C /usr -c bin/busybox | docker import - busybox >/dev/null
         leasectl network docker >/dev/null 2>&1
-        docker run --detach --network felt --restart always --stop-timeout 0 --name web$machine busybox \
-            busybox httpd -f -h /bin >/dev/null"
+        docker run --detach --network felt --restart always --stop-timeout 0 --name web$machine \
+            --label felt.subdomains=true busybox busybox httpd -f -h /bin >/dev/null"
 done
 on 1 'grep PRETTY_NAME /etc/os-release; docker --version; nft --version'
 expect_working "both versions run in one cluster"
 
 install_on 1 "$new"
 expect_working "the upgrade keeps the containers connected"
+until_true on 1 'getent hosts www.web2.shop2.felt.internal'
 for machine in 1 2; do until_true on $machine 'leasectl doctor'; done
 
 # The owner closes one of two ports. The whole ruleset must load, but Docker cannot read its own tables once nft has

@@ -46,6 +46,37 @@ import Testing
         #expect(read.entries.map(\.guest) == [nil, .device, nil])
     }
 
+    @Test func `subdomains lie below the full name, and have only the addresses that ask for them`() {
+        let directory = directory([machine(1, ["*.Proxy proxy web", "proxy"]), machine(2, ["proxy"])])
+        #expect(addresses(of: "*.proxy.shop1", in: directory) == ["10.244.1.2"])
+        #expect(addresses(of: "proxy.shop1", in: directory) == ["10.244.1.2", "10.244.1.3"])
+        for name in ["*.proxy", "*.proxy.shop2", "*.web.shop1", "*.shop1"] {
+            #expect(addresses(of: name, in: directory) == [])
+        }
+    }
+
+    @Test func `a wildcard may be in another file than its name`() {
+        let list = NameList(sources: ["a": "10.244.1.2 *.web", "b": "10.244.1.2 web # by a watcher"], in: subnet(1))
+        #expect(list.entries.map(\.hasSubdomains) == [true])
+        #expect(list.problems == [])
+    }
+
+    @Test(arguments: ["*.db", "*", "*.", "*web", "*.*.web", "a.*.web", "*..web"])
+    func `a wrong wildcard is reported, and adds no name`(word: String) {
+        let list = NameList(sources: ["file": "10.244.1.2 web \(word)"], in: subnet(1))
+        #expect(list.entries.map(\.hasSubdomains) == [false])
+        #expect(list.problems.count == 1)
+        #expect(list.problems.joined().contains(word))
+    }
+
+    @Test func `wildcards displace no name from a full list`() {
+        let text = (0..<1_000).map { "10.244.1.2 web\($0) *.web\($0)\n" }.joined()
+        let list = NameList(sources: ["file": text], in: subnet(1))
+        #expect(list.entries.count == 1_000)
+        #expect(list.encoded.count <= NameList.longest)
+        #expect(list.problems.count == 5)
+    }
+
     @Test func `a name omits the machines that have lost the device, unless all have`() throws {
         func gateway(_ number: Int, isLost: Bool, isLive: Bool = true) throws -> NameDirectory.Machine {
             let printer = NameList.Entry(

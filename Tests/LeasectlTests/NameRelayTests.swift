@@ -1,3 +1,4 @@
+import ControlAPI
 import Testing
 
 @testable import leasectl
@@ -63,6 +64,27 @@ import Testing
             #expect(answer.bytes.count <= original.bytes.count + 44)
             #expect(!damaged.isReverseLookup)
         }
+    }
+
+    @Test(arguments: ["a", "Grafana", "a.b.c", "*", "wildcard", String(repeating: "x.", count: 57) + "yy"])
+    func `dnsmasq is asked for the wildcard, and the client gets its own name back`(subdomain: String) throws {
+        let (name, wildcard) = ("\(subdomain).Proxy.home.felt.INTERNAL", "wildcard.Proxy.home.felt.INTERNAL")
+        var queries = OpenQueries<String>()
+        let asked = queries.add(try message(name, options: []), from: "client", at: start)
+        #expect(asked.bytes.dropFirst(2) == (try message(wildcard, options: []).bytes.dropFirst(2)))
+        var answer = try message(wildcard, record: address, options: [])
+        answer.id = asked.id
+        let resolved = queries.resolve(answer, at: start)
+        #expect(resolved?.answer.bytes == (try message(name, record: address, options: []).bytes))
+    }
+
+    @Test(arguments: [
+        "felt.internal", "a.proxy.felt.internal", "2.1.244.10.in-addr.arpa",
+        String(repeating: "x.", count: 59) + "proxy.home.felt.internal",
+    ])
+    func `other queries reach dnsmasq unchanged`(name: String) throws {
+        let query = try message(name)
+        #expect(query.forDnsmasq.bytes == query.bytes)
     }
 
     @Test func `clients that use the same ID get their own answers, once`() throws {

@@ -126,6 +126,18 @@ import Testing
         #expect(await feed.names(matching: "WEB-2", in: snapshot).map(\.name) == ["blog-web-2"])
     }
 
+    @Test func `a container with subdomains shows its wildcard, and is found by a subdomain`() async {
+        var proxy = Self.name("proxy", "10.244.1.9")
+        proxy.subdomains = true
+        let feed = NameFeed { [proxy] in Self.names + [proxy] }
+        let snapshot = Sample.snapshot(size: 1)
+        let found = await feed.containers(matching: "grafana.proxy.shop1.felt.internal", in: snapshot)
+        let table = NameView.table(found, snapshot.status?.names)
+        #expect(lines(found) == ["proxy.shop1 *.proxy.shop1 10.244.1.9"])
+        #expect(table.contains(">*.proxy.shop1.felt.internal<"))
+        #expect(await feed.containers(matching: "grafana.db.shop1.felt.internal", in: snapshot).isEmpty)
+    }
+
     @Test func `a container's names are shown as text`() {
         let containers = Container.all(in: [Self.name("<img>", "10.244.1.2", on: "<img>")])
         let table = NameView.table(containers, NamesStatus(suffix: "felt.internal", port: 8453))

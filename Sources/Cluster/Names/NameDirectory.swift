@@ -105,13 +105,19 @@ package struct NameDirectory: Sendable {
     ///
     /// dnsmasq reads a changed file whole, and searches all names for each line. It also skips a line that another file
     /// has, and would lose it with that file. So the files are short, and an address always stays in the same one.
-    package func hosts(of node: NodeID, suffix: String) -> [String: String] {
+    /// - Parameter wildcard: the label that stands for all subdomains of a name.
+    package func hosts(of node: NodeID, suffix: String, wildcard: String = "*") -> [String: String] {
         guard let listing = listings[node] else { return [:] }
         let length = (listing.machine.subnets[.v4]?.prefixLength ?? 0) + 3
         var files: [String: String] = [:]
         for (entry, answers) in zip(listing.entries, listing.answers) {
             var names = answers.short ? " \(entry.label).\(suffix)" : ""
-            if answers.full, let machine = listing.label { names = " \(entry.label).\(machine).\(suffix)" + names }
+            if answers.full, let machine = listing.label {
+                // A reverse look-up gives the line's first name.
+                let fullName = "\(entry.label).\(machine).\(suffix)"
+                names = " \(fullName)" + names
+                if entry.hasSubdomains { names += " \(wildcard).\(fullName)" }
+            }
             let file = Self.file(for: entry.address, length: min(length, 32))
             if !names.isEmpty { files[file, default: ""] += "\(entry.address)\(names)\n" }
         }

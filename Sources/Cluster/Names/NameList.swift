@@ -38,7 +38,8 @@ package struct NameLabel: Hashable, Sendable, CustomStringConvertible {
 /// The names of one machine's containers. Each is encoded as: address · length 1 · label.
 ///
 /// A guest's name is followed by one with the label `!device` or `!client`, and that of a lost device also by `!lost`.
-/// `!stale` follows a name whose watcher has ended. Earlier releases skip these as malformed.
+/// `!stale` follows a name whose watcher has ended, and `!subdomains` one that has subdomains. Earlier releases skip
+/// these as malformed.
 package struct NameList: Sendable {
     package struct Entry: Hashable, Sendable {
         package var label: NameLabel
@@ -49,6 +50,8 @@ package struct NameList: Sendable {
         package var isLost: Bool
         /// Whether its watcher has ended, so that no allow rule opens it.
         package var isStale = false
+        /// Whether every name below `NAME.MACHINE` has this address too.
+        package var hasSubdomains = false
 
         package init(label: NameLabel, address: AnyIPAddress, guest: GuestKind? = nil, isLost: Bool = false) {
             self.label = label
@@ -57,10 +60,14 @@ package struct NameList: Sendable {
             self.isLost = isLost
         }
 
+        fileprivate var unmarked: Entry { Entry(label: label, address: address) }
+
         /// The texts that follow the address in the encoded list.
         fileprivate var texts: [String] {
-            [label.description, guest?.mark, isLost ? NameList.lostMark : nil, isStale ? NameList.staleMark : nil]
-                .compactMap(\.self)
+            [
+                label.description, guest?.mark, isLost ? NameList.lostMark : nil, isStale ? NameList.staleMark : nil,
+                hasSubdomains ? NameList.subdomainsMark : nil,
+            ].compactMap(\.self)
         }
         fileprivate var encodedLength: Int { texts.reduce(0) { $0 + 2 + address.family.bitWidth / 8 + $1.utf8.count } }
     }
@@ -71,8 +78,16 @@ package struct NameList: Sendable {
         fileprivate var mark: String { "!\(rawValue)" }
     }
 
+    /// A word `*.NAME` in a source.
+    private struct Wildcard {
+        let name: Entry
+        let source: String
+        let line: Int
+    }
+
     private static let lostMark = "!lost"
     private static let staleMark = "!stale"
+    private static let subdomainsMark = "!subdomains"
     /// Bytes of an encoded list.
     package static let longest = DocumentKind.names.longestBody
     /// The most bad lines that are reported for one source.
@@ -94,6 +109,7 @@ package struct NameList: Sendable {
                 if let kind = GuestKind.allCases.first(where: { $0.mark == mark }) { entries[last].guest = kind }
                 if mark == Self.lostMark { entries[last].isLost = true }
                 if mark == Self.staleMark { entries[last].isStale = true }
+                if mark == Self.subdomainsMark { entries[last].hasSubdomains = true }
             }
             guard subnets[address.family]?.contains(address) == true, let label = NameLabel(exactly: bytes)
             else { continue }
@@ -111,9 +127,10 @@ package struct NameList: Sendable {
         sources: [String: String], stale: Set<String> = [], guests: [Entry] = [], in subnets: [AnyIPBlock],
         spelling: NameSpelling = NameSpelling()
     ) {
-        var seen = Set(guests.map { Entry(label: $0.label, address: $0.address) })
+        var seen = Set(guests.map(\.unmarked))
         var parser = LineParser(subnets: subnets, spelling: spelling)
         var room = Self.longest
+        var wildcards: [Wildcard] = []
         for guest in guests where guest.encodedLength <= room {
             room -= guest.encodedLength
             entries.append(guest)
@@ -129,6 +146,10 @@ package struct NameList: Sendable {
                     if faults <= Self.maxProblems { problems.append("\(source), line \(number): \(problem)") }
                 }
                 for name in found where !seen.contains(name) {
+                    guard !name.hasSubdomains else {
+                        wildcards.append(Wildcard(name: name.unmarked, source: source, line: number))
+                        continue
+                    }
                     var entry = name
                     entry.isStale = stale.contains(source)
                     guard entry.encodedLength <= room else {
@@ -147,7 +168,36 @@ package struct NameList: Sendable {
                         + "use fewer or shorter names")
             }
         }
+        addSubdomains(wildcards, room: room)
         entries.sort { ($0.address, $0.label.description) < ($1.address, $1.label.description) }
+    }
+
+    /// Marks the names that have a wildcard. This comes last and adds no name, so it cannot change what a rule opens.
+    /// - Parameter room: the bytes that the names have left.
+    private mutating func addSubdomains(_ wildcards: [Wildcard], room: Int) {
+        let places = Dictionary(zip(entries.map(\.unmarked), entries.indices)) { first, _ in first }
+        var room = room
+        var reported = 0
+        func report(_ wildcard: Wildcard, _ problem: String) {
+            reported += 1
+            guard reported <= Self.maxProblems else { return }
+            problems.append("\(wildcard.source), line \(wildcard.line): *.\(wildcard.name.label) \(problem)")
+        }
+        for wildcard in wildcards {
+            guard let place = places[wildcard.name] else {
+                report(wildcard, "needs the name \(wildcard.name.label) for the same address; write both")
+                continue
+            }
+            var entry = entries[place]
+            entry.hasSubdomains = true
+            let growth = entry.encodedLength - entries[place].encodedLength
+            guard growth <= room else {
+                report(wildcard, "exceeds a machine's limit of \(Self.longest >> 10) KiB; use fewer or shorter names")
+                continue
+            }
+            room -= growth
+            entries[place] = entry
+        }
     }
 
     package var encoded: [UInt8] {
@@ -169,7 +219,7 @@ private struct LineParser {
     /// How each label was first written, and for which address.
     var origins: [NameLabel: (written: String, address: AnyIPAddress)] = [:]
 
-    /// - Returns: the line's valid names, and its first problem.
+    /// - Returns: the line's valid names, and its first problem. `*.NAME` gives an entry with `hasSubdomains`.
     mutating func parse(_ line: Substring) -> (entries: [NameList.Entry], problem: String?) {
         let words = line.prefix { $0 != "#" }.split { $0.isWhitespace || $0 == "," }
         guard let first = words.first else { return ([], nil) }
@@ -186,7 +236,9 @@ private struct LineParser {
         var problem: String?
         for word in words.dropFirst() {
             do {
-                entries.append(NameList.Entry(label: try label(word, of: address), address: address))
+                var entry = NameList.Entry(label: try label(word, of: address), address: address)
+                entry.hasSubdomains = word.hasPrefix(NameSpelling.wildcard)
+                entries.append(entry)
             } catch {
                 problem = problem ?? error.text
                 if error.endsLine { break }
@@ -198,6 +250,7 @@ private struct LineParser {
     /// Refuses the second of two words such as my.app and my-app, unless they mean one container.
     private mutating func label(_ word: Substring, of address: AnyIPAddress) throws(NameSpelling.Problem) -> NameLabel {
         let (label, written) = try spelling.read(word)
+        guard !word.hasPrefix(NameSpelling.wildcard) else { return label }
         let origin = origins[label] ?? (written, address)
         origins[label] = origin
         guard origin.written == written || origin.address == address || origin.address.family != address.family else {

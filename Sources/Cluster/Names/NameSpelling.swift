@@ -9,6 +9,9 @@ package struct NameSpelling: Sendable {
         var endsLine = false
     }
 
+    /// Begins a word that gives a name subdomains.
+    static let wildcard = "*."
+
     private let suffix: String
     private let machine: NameLabel?
 
@@ -18,9 +21,10 @@ package struct NameSpelling: Sendable {
         self.machine = NameLabel(machine: machine)
     }
 
-    /// - Returns: the word's label, and the word in lower case and without Felt's domain.
+    /// - Returns: the word's label, and the word in lower case and without the wildcard and Felt's domain.
     func read(_ word: Substring) throws(Problem) -> (label: NameLabel, written: String) {
         let shown = quoted(String(word))
+        let word = word.dropFirst(word.hasPrefix(Self.wildcard) ? Self.wildcard.count : 0)
         func isPlain(_ character: Character) -> Bool { character.isASCII && (character.isLetter || character.isNumber) }
         guard word.allSatisfy({ isPlain($0) || "._-".contains($0) }), word.contains(where: isPlain) else {
             throw Problem(

@@ -120,7 +120,8 @@ struct ServiceSetup {
         let (status, hasRestarted) = (newcomer.status, !plan.restartReasons.isEmpty)
         if status?.access?.version != nil { files.eraseInvitation() }
         let namesMayDiffer = edit.settings.contains("dns-port") || plan.request.isEdited || !next.hasNames
-        SystemdService.startNames(next, anew: namesMayDiffer && hasRestarted)
+        let isUpgrade = plan.request.newRelease != nil
+        SystemdService.startNames(next, anew: (namesMayDiffer || isUpgrade) && hasRestarted)
         let renaming = plan.request.newName.map {
             "\nThe host name has changed, so this machine is now called \($0.shown)."
         }

@@ -47,7 +47,7 @@ enum SystemdService {
     static func awaitStart() { _ = try? run("systemctl", "start", unit) }
 
     /// Starts the units for containers' names. The network works without them, and doctor reports their faults.
-    /// - Parameter anew: whether dnsmasq's settings have changed.
+    /// - Parameter anew: whether dnsmasq's settings or Felt's version have changed.
     static func startNames(_ settings: FeltdConfiguration, anew: Bool) {
         guard isInstalled else { return }
         _ = try? run("systemctl", anew ? "restart" : "start", "--no-block", settings.instance.nameServerUnit)

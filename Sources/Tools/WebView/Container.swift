@@ -33,8 +33,10 @@ struct Container: Sendable {
     var nodeID: NodeIdentifier { entries[0].nodeID }
     var node: String { entries[0].node }
     var guest: NameInfo.Guest? { entries[0].guest }
-    /// In the order of the entries.
-    var fullNames: [String] { entries.grouped(by: \.fullName).map { $0[0].fullName } }
+    /// In the order of the entries. A name with subdomains is followed by its wildcard.
+    var fullNames: [String] {
+        entries.grouped(by: \.fullName).flatMap { [$0[0].fullName] + $0.compactMap(\.wildcard).prefix(1) }
+    }
     /// IPv4 first.
     var addresses: [AnyIPAddress] { Set(entries.map(\.address)).sorted() }
 

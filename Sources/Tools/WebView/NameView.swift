@@ -76,9 +76,10 @@ private struct NameSearch {
     func matches(_ name: NameInfo) -> Bool {
         guard !words.isEmpty else { return true }
         let machine = "\(name.node) \(name.liveness) \(name.liveness.words)"
-        let text = "\(name.name).\(suffix) \(name.fullName) \(name.address) \(machine) \(name.guest?.rawValue ?? "")"
-            .lowercased()
-        return words.allSatisfy { text.contains($0) }
+        let names = "\(name.name).\(suffix) \(name.wildcard ?? name.fullName)"
+        let text = "\(names) \(name.address) \(machine) \(name.guest?.rawValue ?? "")".lowercased()
+        func isSubdomain(_ word: Substring) -> Bool { name.subdomains == true && name.isCalled(String(word)) }
+        return words.allSatisfy { text.contains($0) || isSubdomain($0) }
     }
 }
 

@@ -34,7 +34,8 @@ struct NameOperations: Sendable {
                 NameInfo(
                     name: "\($0.label)", fullName: "\($0.label).\(domain)", address: $0.address,
                     node: listing.machine.name, nodeID: node.identifier, liveness: liveness,
-                    guest: $0.guest.map { NameInfo.Guest(rawValue: $0.rawValue) })
+                    guest: $0.guest.map { NameInfo.Guest(rawValue: $0.rawValue) },
+                    hasSubdomains: $0.hasSubdomains && listing.label != nil)
             }
         }
         return page

@@ -117,7 +117,7 @@ struct NameStore {
         // Live machines first, so that a name is never without an address while it passes to one of them.
         for (node, listing) in directory.listings.sorted(by: { $0.value.machine.isLive && !$1.value.machine.isLive }) {
             if hostsFiles[node]?.allSatisfy({ hosts.contains($0) }) != true {
-                let texts = directory.hosts(of: node, suffix: suffix)
+                let texts = directory.hosts(of: node, suffix: suffix, wildcard: Dnsmasq.wildcardLabel)
                 for (name, text) in texts { try NameFiles.replace("\(files.hosts)/\(name)", with: Array(text.utf8)) }
                 hostsFiles[node] = Array(texts.keys)
             }

@@ -3,6 +3,10 @@ package enum Dnsmasq {
     package static let advice =
         "install dnsmasq \(Requirement.dnsmasq.oldest) or later (Debian and Ubuntu: dnsmasq-base)"
 
+    /// Hosts files have no wildcards. A container with subdomains is listed under this one, and the relay asks for it
+    /// instead of any other.
+    package static let wildcardLabel = "wildcard"
+
     /// Nil if it is installed. It runs no program, unlike `problem`.
     package static var absence: String? { Requirement.path(of: "dnsmasq") == nil ? "dnsmasq is not installed" : nil }
 

@@ -21,11 +21,14 @@ package struct NameInfo: Codable, Hashable, Sendable {
     package var liveness: Liveness
     /// Nil for a container.
     package var guest: Guest?
+    /// True if every name below `fullName` has this address too, and nil otherwise.
+    package var subdomains: Bool?
 
     package init(
         name: String, fullName: String, address: AnyIPAddress, node: String, nodeID: NodeIdentifier, liveness: Liveness,
-        guest: Guest? = nil
+        guest: Guest? = nil, hasSubdomains: Bool = false
     ) {
+        subdomains = hasSubdomains ? true : nil
         self.guest = guest
         self.name = name
         self.fullName = fullName
@@ -37,14 +40,18 @@ package struct NameInfo: Codable, Hashable, Sendable {
 
     package var kind: String { guest?.rawValue ?? "container" }
 
+    /// Such as *.proxy.home.felt.internal. Nil without subdomains.
+    package var wildcard: String? { subdomains == true ? "*.\(fullName)" : nil }
+
     /// Such as "printer, a device of shop2". Nil for a container.
     package var guestWords: String? { guest.map { "\(name), a \($0) of \(node)" } }
 
-    /// Whether the text is this name, with or without the machine and the suffix.
+    /// Whether the text is this name, with or without the machine and the suffix, or one of its subdomains.
     package func isCalled(_ text: String) -> Bool {
         let (asked, labels) = (text.lowercased().split(separator: "."), fullName.split(separator: "."))
         let forms = [labels[...], labels.dropLast(2), labels.prefix(1), labels.prefix(1) + labels.suffix(2)]
-        return forms.contains(asked[...])
+        if forms.contains(asked[...]) { return true }
+        return subdomains == true && [labels[...], labels.dropLast(2)].contains { asked.suffix($0.count) == $0 }
     }
 }
 

@@ -47,6 +47,8 @@ package struct RuntimeContainer: Sendable {
     let attachments: [Attachment]
     /// Whether it has the label felt.health=true.
     package let followsHealth: Bool
+    /// Whether it has the label felt.subdomains=true.
+    package let hasSubdomains: Bool
     private let isUnhealthy: Bool
     /// Its names on every network.
     private let ownNames: [String]
@@ -62,7 +64,9 @@ package struct RuntimeContainer: Sendable {
         process = state?["Pid"]?.wholeNumber
         service = labels?["com.docker.compose.service"]?.string
         hasOwnServers = container["HostConfig"]?["Dns"]?.elements.isEmpty == false
-        followsHealth = (try? Bool(parsing: labels?["felt.health"]?.string ?? "")) == true
+        func isSet(_ label: String) -> Bool { (try? Bool(parsing: labels?[label]?.string ?? "")) == true }
+        followsHealth = isSet("felt.health")
+        hasSubdomains = isSet("felt.subdomains")
         // podman 3 has the second key.
         isUnhealthy = (state?["Health"] ?? state?["Healthcheck"])?["Status"] == .string("unhealthy")
 

@@ -51,7 +51,7 @@ extension NameListing {
                 return container.published.map {
                     NamedAddress(
                         address: "\($0.address)", names: $0.names, process: process, isWithheld: container.isWithheld,
-                        origin: origin.compactMap(\.self))
+                        hasSubdomains: container.hasSubdomains, origin: origin.compactMap(\.self))
                 }
             })
     }

@@ -32,9 +32,9 @@ struct ListNames: ParsableCommand {
         }
         try options.print(names, name: \.fullName) { isWide in
             Table(
-                columns: ["NAME", "ADDRESS", .init("NODE", longest: isWide ? nil : 20), .state("STATE"), "KIND"],
+                columns: ["NAME", "ADDRESS", .init("NODE", longest: isWide ? nil : 20), .state("STATE"), "KIND", "SUBDOMAINS"],
                 rows: names.map {
-                    [isWide ? $0.fullName : $0.name, "\($0.address)", $0.node, $0.liveness.rawValue, $0.kind]
+                    [isWide ? $0.fullName : $0.name, "\($0.address)", $0.node, $0.liveness.rawValue, $0.kind, $0.wildcard.map { isWide ? $0 : "yes" } ?? "-"]
                 })
         }
         status.problems.forEach(Console.note)
@@ -94,6 +94,8 @@ extension GlobalOptions {
         var found = try client.names(NameSelection(name: String(text.prefix { $0 != "." })))
             .filter { $0.isCalled(text) }
         if found.isEmpty { found = try client.names(NameSelection(name: text)) }
+        let mayBeSubdomain = text.split(separator: ".").count > 2
+        if found.isEmpty, mayBeSubdomain { found = try client.names().filter { $0.isCalled(text) } }
         return found.filter { $0.liveness.isLive == true } + found.filter { $0.liveness.isLive != true }
     }
 

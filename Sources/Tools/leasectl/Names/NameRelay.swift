@@ -9,7 +9,8 @@ internal import POSIX
 /// Runs in front of dnsmasq, as its child. It listens at the names' port, and passes each query on to dnsmasq.
 ///
 /// dnsmasq makes all answers. The relay adds what dnsmasq cannot do: it waits for the name of a container that starts
-/// (`OpenQueries`), returns a client's cookie (`DNSMessage`), and keeps IPv6 addresses from WireGuard clients.
+/// (`OpenQueries`), resolves subdomains and returns a client's cookie (`DNSMessage`), and keeps IPv6 addresses from
+/// WireGuard clients.
 struct NameRelay: ParsableCommand {
     static let configuration = CommandConfiguration(commandName: "await-names", shouldDisplay: false)
     @Argument var port: UInt16
@@ -73,10 +74,11 @@ struct NameRelay: ParsableCommand {
 
 /// Moves queries and answers between the clients' sockets and dnsmasq.
 private final class Relay {
-    /// Only a resolver that forwards to the names' port uses TCP. Its bytes pass unchanged.
+    /// Only a resolver that forwards to the names' port uses TCP.
     private struct Connection {
         let client: RelaySocket
         let server: RelaySocket
+        var stream = DNSStream()
         var isClientDone = false
     }
 
@@ -164,13 +166,13 @@ private final class Relay {
             if bytes.isEmpty {
                 connection.isClientDone = true
                 shutdown(connection.server.number, Int32(SHUT_WR))
-            } else if !connection.server.send(bytes) {
+            } else if !connection.server.send(connection.stream.passQueries(bytes)) {
                 return nil
             }
         }
         if ready.contains(connection.server.number) {
             guard let bytes = connection.server.receive(), !bytes.isEmpty else { return nil }
-            guard connection.client.send(bytes) else { return nil }
+            guard connection.client.send(connection.stream.passAnswers(bytes)) else { return nil }
         }
         return connection
     }

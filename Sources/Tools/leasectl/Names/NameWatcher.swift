@@ -13,6 +13,8 @@ struct NamedAddress {
     var process: Int64?
     /// Whether the container is unhealthy, and keeps only its allow rules.
     var isWithheld = false
+    /// Whether it also answers for every name below its own.
+    var hasSubdomains = false
     /// The container's own name, then its Compose project and service if it has them. Empty for other runtimes.
     var origin: [String] = []
 

@@ -1,3 +1,5 @@
+internal import ControlAPI
+
 /// The UDP queries that the relay has passed on to dnsmasq, and those that wait for a name.
 ///
 /// A runtime reports a container only once it runs, so its program may ask for its own name before that is published.
@@ -48,6 +50,7 @@ struct OpenQueries<Client> {
         }
         var answer = answer
         answer.id = query.message.id
+        answer.restoreSubdomain(query.message.subdomainLabels)
         answer.echoCookie(of: query.message)
         return (answer, query.client)
     }
@@ -65,7 +68,7 @@ struct OpenQueries<Client> {
         lastID &+= 1
         asked[lastID &- Self.maxAsked] = nil
         asked[lastID] = query
-        var message = query.message
+        var message = query.message.forDnsmasq
         message.id = lastID
         return message
     }

@@ -70,7 +70,9 @@ final class WatcherFile: Sendable {
                 networks[address.family]?.contains(address) == true
             else { return [] }
             let mark = container.isWithheld ? NameFiles.unhealthyMark : ""
-            let names = container.names.filter { !$0.isEmpty }.map { "\(mark)\(address) \(word($0))\n" }
+            let names = container.names.filter { !$0.isEmpty }.map(word).map { name in
+                "\(mark)\(address) \(name)" + (container.hasSubdomains ? " *.\(name)\n" : "\n")
+            }
             guard !container.origin.isEmpty, address.family == .v4 else { return names }
             let origin = container.origin.map(word).joined(separator: " ")
             return names + ["\(NameFiles.containerMark)\(address) \(origin)\n"]

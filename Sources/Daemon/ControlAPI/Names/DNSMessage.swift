@@ -1,5 +1,5 @@
 /// A DNS query or answer (RFC 1035 §4.1). Only its header is known to be complete.
-struct DNSMessage {
+package struct DNSMessage {
     /// A resource record, by its places in the message.
     private struct Record {
         let start: Int
@@ -7,9 +7,14 @@ struct DNSMessage {
         let data: Range<Int>
     }
 
-    private(set) var bytes: [UInt8]
+    package private(set) var bytes: [UInt8]
 
     private static let headerLength = 12
+    private static let maxLabelBytes = 63
+    /// The labels of felt.internal, and of each other instance's suffix.
+    private static let suffixLabels = 2
+    /// The most bytes before the suffix with which a query is diverted. With more, an answer might not fit 512 bytes.
+    private static let longestPrefix = 128
     /// RFC 3596 §2.1.
     private static let aaaaType = 28
     /// RFC 6891 §6.1.1.
@@ -20,23 +25,71 @@ struct DNSMessage {
     private static let fullCookieLengths = 16...40
 
     /// Nil if it is shorter than a header.
-    init?(_ bytes: [UInt8]) {
+    package init?(_ bytes: [UInt8]) {
         guard bytes.count >= Self.headerLength else { return nil }
         self.bytes = bytes
     }
 
-    var id: UInt16 {
+    package var id: UInt16 {
         get { UInt16(number(at: 0)) }
         set { setNumber(Int(newValue), at: 0) }
     }
 
     /// Whether the answer is "no such name".
-    var isNameError: Bool { bytes[3] & 0x0F == 3 }
+    package var isNameError: Bool { bytes[3] & 0x0F == 3 }
 
     /// Whether the question's name ends with `.arpa`.
-    var isReverseLookup: Bool {
+    package var isReverseLookup: Bool {
         guard let end = endOfName(at: Self.headerLength) else { return false }
         return String(decoding: bytes[..<end].suffix(6), as: UTF8.self).lowercased() == "\u{4}arpa\0"
+    }
+
+    /// The query that dnsmasq gets instead of this one. For a name below `NAME.MACHINE.felt.internal`, the labels before
+    /// `NAME` are replaced with `Dnsmasq.wildcardLabel`. Other queries stay as they are.
+    package var forDnsmasq: DNSMessage {
+        guard let subdomain else { return self }
+        var query = self
+        let label = Array(Dnsmasq.wildcardLabel.utf8)
+        query.bytes.replaceSubrange(subdomain, with: [UInt8(label.count)] + label)
+        return query
+    }
+
+    /// The encoded labels that `forDnsmasq` replaces. Nil if it replaces none.
+    package var subdomainLabels: [UInt8]? { subdomain.map { Array(bytes[$0]) } }
+
+    /// Puts a query's `subdomainLabels` back into dnsmasq's answer. Its records point to the start of the question, so
+    /// they get the client's name too.
+    package mutating func restoreSubdomain(_ labels: [UInt8]?) {
+        guard let labels, let first = questionLabels.first else { return }
+        guard bytes[first].dropFirst().elementsEqual(Dnsmasq.wildcardLabel.utf8) else { return }
+        bytes.replaceSubrange(first, with: labels)
+    }
+
+    /// The place of the question's labels before `NAME.MACHINE.felt.internal`. Nil if there are none.
+    private var subdomain: Range<Int>? {
+        let labels = questionLabels
+        let prefix = labels.dropLast(Self.suffixLabels)
+        guard let last = prefix.dropLast(2).last, let topLevel = labels.last else { return nil }
+        guard String(decoding: bytes[topLevel].dropFirst(), as: UTF8.self).lowercased() == "internal" else {
+            return nil
+        }
+        guard prefix.reduce(0, { $0 + $1.count }) <= Self.longestPrefix else { return nil }
+        return Self.headerLength..<last.upperBound
+    }
+
+    /// The places of the question's labels, each with its length byte. Empty unless there is exactly one question, and
+    /// its name is complete and has no pointer.
+    private var questionLabels: [Range<Int>] {
+        guard number(at: 4) == 1 else { return [] }
+        var labels: [Range<Int>] = []
+        var place = Self.headerLength
+        while place < bytes.count, bytes[place] <= Self.maxLabelBytes {
+            if bytes[place] == 0 { return labels }
+            let end = place + 1 + Int(bytes[place])
+            labels.append(place..<end)
+            place = end
+        }
+        return []
     }
 
     /// Puts the query's cookie into this answer, if it has a server's part.
@@ -44,7 +97,7 @@ struct DNSMessage {
     /// The client takes the answer for one of its own server. Once that server has given it a cookie, the client drops
     /// answers without one (RFC 7873 §5.3). A client without a server's cookie gets none: after an invented one it would
     /// drop the answers of a server that has no cookies.
-    mutating func echoCookie(of query: DNSMessage) {
+    package mutating func echoCookie(of query: DNSMessage) {
         guard let cookie = query.cookie, Self.fullCookieLengths.contains(cookie.count) else { return }
         guard let options, options.upperBound == bytes.count, self.cookie == nil else { return }
         bytes += [0, UInt8(Self.cookieOption), 0, UInt8(cookie.count)] + cookie
@@ -63,10 +116,10 @@ struct DNSMessage {
         return nil
     }
 
-    var hasIPv6Addresses: Bool { records.contains { $0.type == Self.aaaaType } }
+    package var hasIPv6Addresses: Bool { records.contains { $0.type == Self.aaaaType } }
 
     /// Removes the answer's AAAA records. dnsmasq's names point only into the question, so the other records stay valid.
-    mutating func removeIPv6Addresses() {
+    package mutating func removeIPv6Addresses() {
         let addresses = records.prefix(number(at: 6)).filter { $0.type == Self.aaaaType }
         for record in addresses.reversed() { bytes.removeSubrange(record.start..<record.data.upperBound) }
         setNumber(number(at: 6) - addresses.count, at: 6)

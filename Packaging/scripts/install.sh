@@ -29,6 +29,7 @@ file Packaging/systemd/felt-network@.path /usr/lib/systemd/system/felt-network@.
 file Packaging/systemd/felt-subnet.service /usr/lib/systemd/system/felt-subnet.service
 file Packaging/systemd/felt-subnet.path /usr/lib/systemd/system/felt-subnet.path
 file Packaging/systemd/felt-names@.service /usr/lib/systemd/system/felt-names@.service
+file Packaging/systemd/felt-wait@.service /usr/lib/systemd/system/felt-wait@.service
 file Packaging/systemd/felt-dns.service /usr/lib/systemd/system/felt-dns.service
 file Packaging/systemd/felt-dns.service /usr/lib/systemd/system/felt-dns@.service
 file Packaging/systemd/80-felt.preset /usr/lib/systemd/system-preset/80-felt.preset

@@ -36,6 +36,7 @@ package final class NameQuery {
     package enum Kind: UInt8 {
         case address = 1
         case text = 16
+        case ipv6Address = 28
     }
 
     private let socket: Descriptor
@@ -80,6 +81,9 @@ package final class NameQuery {
         let count = recv(socket.number, &answer, answer.count, 0)
         return count >= length ? Array(answer[..<count]) : nil
     }
+
+    /// Whether the answer has a record. Nil without an answer.
+    package func findsRecord() -> Bool? { answer().map { $0[6...7] != [0, 0] } }
 
     /// Whether the answer's last record has one of the addresses.
     package func isAnswered(withOneOf addresses: [IPv4Address]) -> Bool {

@@ -11,7 +11,9 @@ struct NamesCommand: ParsableCommand {
 
             Example: leasectl names
             """,
-        subcommands: [ListNames.self, ServeNames.self, WatchNames.self, HostsReloader.self, NameRelay.self],
+        subcommands: [
+            ListNames.self, ServeNames.self, WatchNames.self, WaitForName.self, HostsReloader.self, NameRelay.self,
+        ],
         defaultSubcommand: ListNames.self)
 }
 
@@ -32,9 +34,14 @@ struct ListNames: ParsableCommand {
         }
         try options.print(names, name: \.fullName) { isWide in
             Table(
-                columns: ["NAME", "ADDRESS", .init("NODE", longest: isWide ? nil : 20), .state("STATE"), "KIND", "SUBDOMAINS"],
+                columns: [
+                    "NAME", "ADDRESS", .init("NODE", longest: isWide ? nil : 20), .state("STATE"), "KIND", "SUBDOMAINS",
+                ],
                 rows: names.map {
-                    [isWide ? $0.fullName : $0.name, "\($0.address)", $0.node, $0.liveness.rawValue, $0.kind, $0.wildcard.map { isWide ? $0 : "yes" } ?? "-"]
+                    [
+                        isWide ? $0.fullName : $0.name, "\($0.address)", $0.node, $0.liveness.rawValue, $0.kind,
+                        $0.wildcard.map { isWide ? $0 : "yes" } ?? "-",
+                    ]
                 })
         }
         status.problems.forEach(Console.note)

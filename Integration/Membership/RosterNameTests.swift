@@ -30,6 +30,33 @@ extension Integration {
             #expect(try admin.members().count == 2)
         }
 
+        @Test func `a machine that DNS knows by another name gets a note, and its fix works`() async throws {
+            let lab = try await Lab.cluster(nodes: 3)
+            let (admin, old, new) = (lab.nodes[0].leasectl, lab.nodes[1], lab.nodes[2])
+            func members() throws -> [MemberInfo] { try admin.decode(["members"]) }
+            func expectDNSNames(_ labels: String...) async throws {
+                try await waitUntil("DNS has \(labels)", members().compactMap(\.dnsName)) {
+                    $0 == labels.map { "\($0).felt.internal" }
+                }
+            }
+            try await lab.enableRoster()
+            try await rename(old, to: "n2-old", on: admin)
+            try await expectDNSNames("n1", "n2-old", "n3")
+            #expect(try members().compactMap(\.dnsNote) == [])
+
+            try await rename(new, to: "n2", on: admin)
+            try await expectDNSNames("n1", "n3", "n2-old")
+            try await waitUntil("doctor notes it, and succeeds", new.leasectl.run("doctor", "-o", "json")) {
+                $0.succeeded && $0.output.contains("still has the DNS name n3.felt.internal")
+            }
+            let note = try #require(try members().compactMap(\.dnsNote).first)
+            let fix = note.split(separator: " ").drop { $0 != "node" }.map(String.init)
+            try old.stop()
+            try await waitUntil("the admin accepts the fix", admin.run(fix)) { $0.succeeded }
+            try await expectDNSNames("n1", "n2")
+            #expect(try members().compactMap(\.dnsNote) == [])
+        }
+
         @Test func `neither a group nor a rename takes a name over`() async throws {
             let (lab, _) = try await Lab.chain(nodes: 3)
             let (admin, shop, other) = (lab.nodes[0].leasectl, lab.nodes[1], lab.nodes[2])

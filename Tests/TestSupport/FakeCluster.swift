@@ -175,6 +175,7 @@ package struct FakeCluster: Sendable {
                 version: "felt \(release)")
             member.path = path(from: 0, to: index)
             member.machineAddress = subnet(index).base
+            member.dnsName = "shop\(index + 1).felt.internal"
             return member
         }
     }

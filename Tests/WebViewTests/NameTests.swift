@@ -7,11 +7,6 @@ import Testing
 
 /// The DNS names and addresses that the page shows for machines.
 @Suite struct MachineDomainTests {
-    private func domains(_ snapshot: ClusterSnapshot, containerNames: Set<String> = []) -> [String?] {
-        let domains = MachineDomains(snapshot, containerNames: containerNames)
-        return snapshot.members.map { domains[$0.nodeID] }
-    }
-
     @Test func `each machine's name and address can be copied`() {
         let table = Sample.machineTable(Sample.snapshot(size: 2))
         for text in ["shop1.felt.internal", "10.244.1.0", "shop2.felt.internal", "10.244.98.0"] {
@@ -19,60 +14,14 @@ import Testing
         }
     }
 
-    @Test(
-        arguments: [
-            ("Shop2.example.org", "shop2.felt.internal"), ("my shop_2", "my-shop_2.felt.internal"),
-            ("<b>", "-b-.felt.internal"), ("bäcker", nil), (".local", nil), (String(repeating: "w", count: 64), nil),
-        ] as [(String, String?)])
-    func `a name is spelled as in DNS`(name: String, domain: String?) {
-        #expect(domains(Sample.snapshot(size: 1) { _ in name }) == [domain])
-    }
-
-    @Test func `an instance has its own suffix, and without names only the address is shown`() {
-        var snapshot = Sample.snapshot(size: 1)
-        snapshot.status?.names?.suffix = "felt-shop.internal"
-        #expect(domains(snapshot) == ["shop1.felt-shop.internal"])
-        snapshot.status?.names = nil
-        #expect(domains(snapshot) == [nil])
-        #expect(Sample.machineTable(snapshot).contains(">10.244.1.0<"))
-    }
-
-    @Test func `a machine without an address has no name`() {
+    @Test func `the page shows only the names that feltd reports, as text`() {
         var snapshot = Sample.snapshot(size: 2)
-        snapshot.members[1].machineAddress = nil
-        #expect(domains(snapshot) == ["shop1.felt.internal", nil])
-    }
-
-    @Test func `namesakes have no name, unless one has replaced the other`() {
-        var snapshot = Sample.snapshot(size: 2) { _ in "shop" }
-        #expect(domains(snapshot) == [nil, nil])
-        snapshot.members[1].liveness = .unreachable
-        #expect(domains(snapshot) == ["shop.felt.internal", nil])
-        snapshot.members[1].node = "shop.example.org"
-        #expect(domains(snapshot) == [nil, nil])
-    }
-
-    @Test func `in a managed cluster, only the roster gives names`() {
-        var snapshot = Sample.snapshot(of: Sample.cluster(size: 3))
-        snapshot.members[1].node = "shop1"
-        snapshot.access?.machines[2].state = .invited
-        #expect(domains(snapshot) == ["shop1.felt.internal", "shop2.felt.internal", nil])
-    }
-
-    @Test func `the page leaves out a machine's name that a container has`() async throws {
-        let container = NameInfo(
-            name: "shop2", fullName: "shop2.shop1.felt.internal", address: "10.244.1.2", node: "shop1", nodeID: "",
-            liveness: .alive)
-        let site = Site(
-            feed: Feed { Sample.snapshot(size: 2) }, dataplane: DataplaneFeed { _ in .failure(.namesAreOff) },
-            names: NameFeed { [container] }, reports: ReportFeed { .success([]) }, isLocal: false)
-        guard case .bytes(let bytes) = await site.answer(method: "GET", target: "/", host: nil).body else {
-            Issue.record("the page is a stream")
-            return
-        }
-        let page = String(decoding: bytes, as: UTF8.self)
-        #expect(page.contains(">shop1.felt.internal<"))
-        #expect(!page.contains(">shop2.felt.internal<"))
+        snapshot.members[0].dnsName = nil
+        snapshot.members[1].dnsName = "<b>.felt-shop.internal"
+        let table = Sample.machineTable(snapshot)
+        #expect(!table.contains(".felt.internal"))
+        #expect(table.contains(">10.244.1.0<"))
+        #expect(table.contains(">&lt;b&gt;.felt-shop.internal<"))
     }
 }
 

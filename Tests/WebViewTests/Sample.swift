@@ -19,7 +19,7 @@ enum Sample {
     }
 
     static func machineTable(_ snapshot: ClusterSnapshot) -> String {
-        MachineTable.html(snapshot.fleet(), domains: MachineDomains(snapshot))
+        MachineTable.html(snapshot.fleet())
     }
 
     /// A managed cluster in which only these pairs of indices have no path.

@@ -100,8 +100,7 @@ import Testing
     @Test func `a client gets what changed, a slow one only the latest version, and there are at most 32`() async throws
     {
         let feed = Feed { ClusterSnapshot(status: Sample.snapshot(size: 3).status) }
-        let live = LiveView(
-            feed: feed, names: NameFeed { nil }, reports: ReportFeed { .success([]) }, instance: .unnamed)
+        let live = LiveView(feed: feed, reports: ReportFeed { .success([]) }, instance: .unnamed)
         let task = Task { await live.run() }
         defer { task.cancel() }
         var clients: [LiveView.Client] = []

@@ -23,13 +23,29 @@ package struct MachineNames: Equatable, Sendable {
     /// The names in the format of hosts(5), in up to 16 files. An address always stays in the same one.
     /// - Parameter isTaken: whether a container has the name. Then it keeps it.
     package func hosts(suffix: String, isTaken: (NameLabel) -> Bool) -> [String: String] {
-        let latest = LatestInstallations(entries.map(\.installation))
         var files: [String: String] = [:]
-        for entry in entries.sorted(by: { $0.address < $1.address }) where !latest.replace(entry.installation) {
-            guard let label = NameLabel(machine: entry.installation.name), !isTaken(label) else { continue }
-            let file = "machines-\(Mixing.mix(UInt64(entry.address.bits)) % 16)"
-            files[file, default: ""] += "\(entry.address) \(label).\(suffix)\n"
+        for (address, label) in served(isTaken: isTaken) {
+            let file = "machines-\(Mixing.mix(UInt64(address.bits)) % 16)"
+            files[file, default: ""] += "\(address) \(label).\(suffix)\n"
         }
         return files
+    }
+
+    /// The names in `hosts` that lead to only one machine, by its address. A user can paste them into ssh.
+    package func uniqueNames(suffix: String, isTaken: (NameLabel) -> Bool) -> [IPv4Address: String] {
+        var names: [IPv4Address: String] = [:]
+        for (label, holders) in Dictionary(grouping: served(isTaken: isTaken), by: \.label) where holders.count == 1 {
+            names[holders[0].address] = "\(label).\(suffix)"
+        }
+        return names
+    }
+
+    private func served(isTaken: (NameLabel) -> Bool) -> [(address: IPv4Address, label: NameLabel)] {
+        let latest = LatestInstallations(entries.map(\.installation))
+        let current = entries.filter { !latest.replace($0.installation) }
+        return current.sorted { $0.address < $1.address }.compactMap { entry in
+            guard let label = NameLabel(machine: entry.installation.name), !isTaken(label) else { return nil }
+            return (entry.address, label)
+        }
     }
 }

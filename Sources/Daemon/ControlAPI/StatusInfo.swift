@@ -250,6 +250,10 @@ package struct MemberInfo: Codable, Hashable, Sendable {
     package var lastSeenSeconds: Double?
     /// The machine's own address in the cluster, to which its name leads. Nil without a subnet.
     package var machineAddress: IPv4Address?
+    /// Such as shop2.felt.internal. Nil unless the answering node resolves it to this machine alone.
+    package var dnsName: String?
+    /// Why DNS does not use the name that a managed machine gives itself, and how to fix that. Nil if it does.
+    package var dnsNote: String?
     /// An address at which the answering node reaches the machine itself. Nil if none is known to work.
     package var sshAddress: AnyIPAddress?
     /// The machine's --instance for this network. Nil without one, and if its release does not say.

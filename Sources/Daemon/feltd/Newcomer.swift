@@ -181,7 +181,8 @@ struct Newcomer {
         {
             warnings.append(unused)
         }
-        return .success(greeting(status, reach, invitation, warnings: warnings))
+        let dnsNote = members.first { $0.nodeID == status.nodeID }?.dnsNote?.shown
+        return .success(greeting(status, reach, invitation, warnings: warnings, dnsNote: dnsNote))
     }
 
     private func takenSubnetWarning(holder: LeaseInfo, _ status: StatusInfo) -> String {
@@ -203,15 +204,16 @@ struct Newcomer {
         return "the path to \(peer.node.shown) is being tested"
     }
 
-    private func greeting(_ status: StatusInfo, _ reach: Reach, _ invitation: Invitation, warnings: [String]) -> String
-    {
+    private func greeting(
+        _ status: StatusInfo, _ reach: Reach, _ invitation: Invitation, warnings: [String], dnsNote: String?
+    ) -> String {
         let reported = (status.settingWarnings ?? []) + (status.dataplane.notes ?? [])
         // A file may have changed since feltd started.
         let unreported = settings.warnings.filter { warning in
             !reported.contains { $0.subject.rawValue == warning.input }
         }
         let sentences = reported.map { "\($0.subject) \($0.message)" } + unreported.map { "\($0.input) \($0.problem)" }
-        let notes = sentences.map { "\nNote: \($0)" }.joined()
+        let notes = (sentences + [dnsNote].compactMap(\.self)).map { "\nNote: \($0)" }.joined()
         let failures = status.dataplane.failures.map { "\($0.subject): \($0.message)" }
         let warnings = (failures + warnings).map { "\nWarning: \($0)" }.joined()
         let lease = (status.lease?.description ?? "none") + (status.pool.ipv6Subnet.map { " (IPv6: \($0))" } ?? "")

@@ -19,7 +19,6 @@ package actor LiveView {
     }
 
     private let feed: Feed
-    private let names: NameFeed
     private let reports: ReportFeed
     private let instance: Instance
     private let wakeups: AsyncStream<Void>
@@ -29,9 +28,8 @@ package actor LiveView {
     private var lastNumber: UInt64 = 0
     private var ticker: Task<Void, Never>?
 
-    init(feed: Feed, names: NameFeed, reports: ReportFeed, instance: Instance) {
+    init(feed: Feed, reports: ReportFeed, instance: Instance) {
         self.feed = feed
-        self.names = names
         self.reports = reports
         self.instance = instance
         (wakeups, wake) = AsyncStream.makeStream(bufferingPolicy: .bufferingNewest(1))
@@ -76,9 +74,7 @@ package actor LiveView {
             guard !clients.isEmpty else { continue }
             let snapshot = await feed.snapshot(maxAge: Self.shortestPeriod / 2)
             let reports = await reports.reports { self.touch() }
-            let rendered = Section.render(
-                snapshot, reports, await feed.events, containerNames: await names.shortNames(in: snapshot),
-                instance: instance)
+            let rendered = Section.render(snapshot, reports, await feed.events, instance: instance)
             for (section, text) in rendered where sections[section]?.text != text {
                 sections[section] = (text, (sections[section]?.version ?? 0) + 1)
             }

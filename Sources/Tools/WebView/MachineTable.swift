@@ -5,7 +5,7 @@ internal import ControlAPI
 enum MachineTable {
     static let maxRows = 1_000
 
-    static func html(_ fleet: Fleet, domains: MachineDomains) -> String {
+    static func html(_ fleet: Fleet) -> String {
         let all = fleet.rowsByHealth.distinct
         guard !all.isEmpty else { return note("No machine is known yet.") }
         let hasGroups = all.contains { $0.groups != nil }
@@ -13,19 +13,17 @@ enum MachineTable {
             ["Machine", "State", "DNS name and cluster address", "Path from here", "Encryption", "Its own paths"]
                 + (hasGroups ? ["Groups"] : []) + ["Version", "Subnet", "Problems"])
         let versions = Set(all.compactMap(\.release))
-        let rows = all.prefix(maxRows).map {
-            line($0, domain: domains[$0.nodeID], versions: versions, hasGroups: hasGroups)
-        }
+        let rows = all.prefix(maxRows).map { line($0, versions: versions, hasGroups: hasGroups) }
         let rest = "\(all.count - maxRows) more: <code>leasectl status --all</code> shows them."
         return "<table class=\"machines\">\(head)<tbody>\(rows.joined())</tbody></table>"
             + (all.count > maxRows ? note(rest) : "")
     }
 
-    private static func line(_ row: MachineRow, domain: String?, versions: Set<String>, hasGroups: Bool) -> String {
+    private static func line(_ row: MachineRow, versions: Set<String>, hasGroups: Bool) -> String {
         let name = row.health.icon(isSelf: row.isSelf) + row.label.cut(75).html + (row.isAdmin ? aside("admin") : "")
         let subnets = row.lease.map { "\($0.subnet)" + ($0.ipv6Subnet.map { aside("\($0)") } ?? "") }
         let claim = row.lease.map { "\($0.leaseClass.words), held for \(shortAge($0.tenureSeconds))" }
-        let targets: [String] = [domain, row.member?.machineAddress?.description].compactMap { $0 }
+        let targets: [String] = [row.member?.dnsName, row.member?.machineAddress?.description].compactMap { $0 }
         let cells: [String] = [
             cell("node", name, title: row.address),
             cell("state", row.health.rawValue + state(row)),

@@ -6,7 +6,6 @@ actor NameFeed {
     private let read: @Sendable () async -> [NameInfo]?
     private var known: [NameInfo] = []
     private var containers: [Container] = []
-    private var shortNames: Set<String> = []
     private var revision: UInt32?
     private var ongoing: Task<Void, Never>?
 
@@ -36,11 +35,6 @@ actor NameFeed {
         }
     }
 
-    /// All names without machine and suffix, such as db.
-    func shortNames(in snapshot: ClusterSnapshot) async -> Set<String> {
-        await refresh(snapshot) == nil ? [] : shortNames
-    }
-
     /// Reads the names again if they have changed.
     /// - Returns: their status. Nil if names are off.
     private func refresh(_ snapshot: ClusterSnapshot) async -> NamesStatus? {
@@ -58,7 +52,6 @@ actor NameFeed {
         guard let names else { return }
         known = names
         containers = Container.all(in: names)
-        shortNames = Set(names.map(\.name))
         self.revision = revision
     }
 }

@@ -6,18 +6,15 @@ package enum Section: String, CaseIterable, Sendable {
     case summary, faults, nodes, access, map, own, events, pool
 
     /// The contents of all sections as HTML.
-    /// - Parameters:
-    ///   - containerNames: the names that containers and guests have, such as db.
-    ///   - instance: the feltd for which commands are printed.
+    /// - Parameter instance: the feltd for which commands are printed.
     static func render(
-        _ snapshot: ClusterSnapshot, _ reports: Reports, _ events: [EventInfo], containerNames: Set<String> = [],
-        instance: Instance = .unnamed
+        _ snapshot: ClusterSnapshot, _ reports: Reports, _ events: [EventInfo], instance: Instance = .unnamed
     ) -> [Section: String] {
         let fleet = snapshot.fleet(reports: reports.all)
         return [
             .summary: VerdictView.html(snapshot, fleet, reports),
             .faults: FaultList.html(fleet.faults, instance: instance),
-            .nodes: MachineTable.html(fleet, domains: MachineDomains(snapshot, containerNames: containerNames)),
+            .nodes: MachineTable.html(fleet),
             .access: AccessView.html(snapshot, instance: instance),
             .map: MapView.html(fleet),
             .own: OwnMachineView.html(snapshot),

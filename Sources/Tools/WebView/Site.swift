@@ -86,7 +86,7 @@ package struct Site: Sendable {
         self.reports = reports
         self.instance = instance
         self.isLocal = isLocal
-        live = LiveView(feed: feed, names: names, reports: reports, instance: instance)
+        live = LiveView(feed: feed, reports: reports, instance: instance)
     }
 
     /// Follows feltd's events until the task is cancelled.
@@ -178,9 +178,7 @@ package struct Site: Sendable {
     {
         let snapshot = await feed.snapshot()
         let reports = await reports.reports(within: .milliseconds(500)) { live.touch() }
-        let sections = Section.render(
-            snapshot, reports, await feed.events, containerNames: await names.shortNames(in: snapshot),
-            instance: instance)
+        let sections = Section.render(snapshot, reports, await feed.events, instance: instance)
         let card = NameView.card(search: search, table: await nameTable(search, snapshot))
         return Answer(
             status, "text/html; charset=utf-8", text: Page.html(snapshot, sections, names: card, trace: trace))

@@ -45,6 +45,8 @@ struct ClusterView: Sendable {
         var names: NamesStatus?
         /// Nil until the saved lists have been read, and if names are off.
         var directory: NameDirectory?
+        /// See `MachineNames.uniqueNames`.
+        var machineDNSNames: [IPv4Address: String] = [:]
         /// See `StatusInfo.Dataplane.cutProtocols`.
         var cutProtocols: [String] = []
     }
@@ -171,6 +173,8 @@ struct ClusterView: Sendable {
             let silence = member?.silence(at: now) ?? gossip.ledger?.silence(of: record.nodeID, at: now)
             info.lastSeenSeconds = isSelf ? 0 : silence?.inSeconds
             info.machineAddress = gossip.machineAddress(of: record.nodeID)
+            info.dnsName = info.machineAddress.flatMap { readings.machineDNSNames[$0] }
+            info.dnsNote = dnsNote(on: record.record)
             info.sshAddress = paths.sshAddress(of: record.nodeID)
             info.reportAgeSeconds = gossip.reportAge(of: record.nodeID, at: now).map { Int($0.components.seconds) }
             info.instance = record.record.instance.name

@@ -41,6 +41,8 @@ struct NameKeeper {
     private var hasFailed = false
 
     private(set) var directory: NameDirectory
+    /// See `MachineNames.uniqueNames`.
+    private(set) var machineDNSNames: [IPv4Address: String] = [:]
     /// The encoded list of this machine.
     private(set) var ownList: [UInt8]?
     private(set) var status: NamesStatus
@@ -86,6 +88,7 @@ struct NameKeeper {
             if !changed.isEmpty || situation.machineNames != last?.machineNames {
                 let labels = directory.labels
                 machineHosts = situation.machineNames.hosts(suffix: status.suffix, isTaken: labels.contains)
+                machineDNSNames = situation.machineNames.uniqueNames(suffix: status.suffix, isTaken: labels.contains)
             }
             try store.write(directory, changed: changed, machines: machineHosts)
         } catch {

@@ -17,6 +17,7 @@ final class NameWorker: Sendable {
         var situation: NameKeeper.Situation?
         var status: NamesStatus
         var directory: NameDirectory?
+        var machineDNSNames: [IPv4Address: String] = [:]
         var ownList: [UInt8] = []
         var namedAddresses: [String: Set<AnyIPAddress>] = [:]
     }
@@ -40,6 +41,7 @@ final class NameWorker: Sendable {
     var status: NamesStatus? { isEnabled ? state.withLock { $0.status } : nil }
     /// Nil until the saved lists have been read.
     var directory: NameDirectory? { state.withLock { $0.directory } }
+    var machineDNSNames: [IPv4Address: String] { state.withLock { $0.machineDNSNames } }
     var ownList: [UInt8] { state.withLock { $0.ownList } }
     /// See `NameKeeper`.
     var namedAddresses: [String: Set<AnyIPAddress>] { state.withLock { $0.namedAddresses } }
@@ -118,7 +120,8 @@ final class NameWorker: Sendable {
             state.withLock { $0.namedAddresses = addresses }
             Task { await readdress() }
         }
-        state.withLock { [directory = keeper.directory, status = keeper.status] state in
+        state.withLock { [directory = keeper.directory, status = keeper.status, names = keeper.machineDNSNames] state in
+            state.machineDNSNames = names
             state.directory = directory
             state.status = status
         }

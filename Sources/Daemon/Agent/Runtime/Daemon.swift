@@ -102,7 +102,8 @@ actor Daemon {
             incompatiblePeers: context.transport.incompatiblePeers.recent(at: clock.now),
             uplink: context.transport.uplinkReading, storeWrites: context.store.writes,
             storeWritingSeconds: context.store.writingSeconds, names: context.names.status,
-            directory: context.names.directory, cutProtocols: connections.cutProtocols(at: clock.now))
+            directory: context.names.directory, machineDNSNames: context.names.machineDNSNames,
+            cutProtocols: connections.cutProtocols(at: clock.now))
         return makeView(with: readings)
     }
 

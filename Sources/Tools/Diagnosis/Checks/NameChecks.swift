@@ -89,4 +89,7 @@ enum NameChecks {
 extension Facts {
     /// doctor's notes on the names that a Compose service shares with other containers. That may be intended.
     package var sharedNames: [String] { evidence(of: Detectors.namesServiceShared).map(\.words) }
+
+    /// doctor's notes on the machines whose DNS name is not the one that lists show.
+    package var dnsNotes: [String] { members.compactMap(\.dnsNote) }
 }

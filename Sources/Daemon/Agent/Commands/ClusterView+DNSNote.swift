@@ -1,0 +1,37 @@
+internal import Addressing
+internal import ControlAPI
+internal import Gossip
+internal import LeaseLedger
+internal import Names
+
+/// In a managed cluster, lists show the name that a machine gives itself, but DNS uses its name in the roster.
+extension ClusterView {
+    /// See `MemberInfo.dnsNote`.
+    func dnsNote(on record: NodeRecord) -> String? {
+        guard let suffix = readings.names?.suffix, let roster, let listed = roster.machines[record.nodeID]?.name,
+            NameLabel(machine: listed) != NameLabel(machine: record.name)
+        else { return nil }
+        let dnsName = NameLabel(machine: listed).map { "still has the DNS name \($0).\(suffix)" } ?? "has no DNS name"
+        let fact = "\(label(of: record.nodeID)) \(dnsName)"
+        let names = RosterNames(roster)
+        if names.isFree(record.name, for: record.nodeID) {
+            // A running admin lists the name in a moment.
+            guard roster.admin != nodeID, !gossip.isLive(roster.admin) else { return nil }
+            return
+                "\(fact), because only the admin can confirm a new name. Bring \(label(of: roster.admin)) back online."
+        }
+        let rename = "Give it an unused name with `sudo feltd up --name NAME`."
+        guard let holder = names.listed(record.name).min() ?? names.removed(record.name).min() else {
+            return "\(fact), because its new name has a meaning in allow rules. \(rename)"
+        }
+        let note = "\(fact), because its new name is reserved for \(label(of: holder)). \(rename)"
+        let mayReplace = holder != roster.admin && roster.removal(of: holder)?.successor == nil
+        guard mayReplace else { return note }
+        let instance = gossip.ledger?.table[roster.admin]?.record.instance.name
+        let leasectl = "leasectl" + (instance.map { " --instance \($0)" } ?? "")
+        return """
+            \(note) Or, to remove that machine and take over its name, subnet and rules, shut it down and run on the \
+            admin: sudo \(leasectl) node approve \(record.nodeID) --replace \(holder.short)
+            """
+    }
+}

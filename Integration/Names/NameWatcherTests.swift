@@ -98,6 +98,34 @@ extension Integration {
             #expect(servers.allSatisfy { $0.status == nil })
         }
 
+        @Test func `one health check of podman removes a labelled name and its subdomains, and one restores them`()
+            async throws
+        {
+            let lab = try Lab(nodes: 1)
+            let node = lab.nodes[0]
+            let podman = try await ContainerRuntime(.podman, on: node)
+            try await lab.startCluster()
+            try podman.install()
+            _ = try podman.fitNetwork()
+            let labels = ["--label=felt.health=true", "--label=felt.subdomains=true"]
+            let check = ["--health-cmd=test ! -e /tmp/ill", "--health-interval=disable", "--health-retries=1"]
+            try podman.startContainer("web", options: labels + check)
+            let watcher = try podman.watchNames()
+            try await node.expectNames("web")
+            for (command, expected) in [(": >/tmp/ill", []), ("busybox rm /tmp/ill", ["*.web.n1.felt.internal"])] {
+                // A listing is repeated at once, and then after 30 s.
+                try await Task.sleep(for: .seconds(1))
+                try podman.mustRun(["exec", "web", "sh", "-c", command])
+                // It fails if the check does.
+                _ = try? podman.mustRun(["healthcheck", "run", "web"])
+                try await waitUntil("the names follow", within: .seconds(20)) {
+                    difference("names", expected: expected, observed: try node.names().map { $0.wildcard ?? $0.name })
+                }
+            }
+            try podman.mustRun(["kill", "web"])
+            #expect(watcher.status == nil)
+        }
+
         @Test func `a container that restarts loses its former address before the runtime reports anything`()
             async throws
         {

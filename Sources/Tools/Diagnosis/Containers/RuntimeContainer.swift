@@ -38,6 +38,7 @@ package struct RuntimeContainer: Sendable {
 
     fileprivate static let projectLabel = "com.docker.compose.project"
 
+    package let id: String
     package let name: String
     package let process: Int64?
     package let project: String?
@@ -60,6 +61,7 @@ package struct RuntimeContainer: Sendable {
         let labels = settings?["Labels"]
         let project = labels?[Self.projectLabel]?.string
         self.project = project
+        id = container["Id"]?.string ?? ""
         name = String((container["Name"]?.string ?? "").trimmingPrefix("/"))
         process = state?["Pid"]?.wholeNumber
         service = labels?["com.docker.compose.service"]?.string

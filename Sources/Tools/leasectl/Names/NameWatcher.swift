@@ -36,6 +36,15 @@ protocol NameSource {
     func list() throws -> NameListing
 }
 
+/// Picks the events that matter from those of a runtime that cannot leave the others out.
+protocol EventFilter {
+    /// When `findsChange` must be called even without output.
+    var deadline: ContinuousClock.Instant? { get }
+    /// Reads the runtime's next output.
+    /// - Returns: whether its containers must be listed again.
+    func findsChange(in output: [UInt8]) -> Bool
+}
+
 /// A descriptor that has something to read whenever a runtime's containers may have changed.
 final class Subscription {
     /// The program that prints the events. It must end with this process.
@@ -43,15 +52,20 @@ final class Subscription {
 
     private let descriptor: Descriptor
     private var veths: VethWatch? = try? VethWatch()
+    private let filter: (any EventFilter)?
+    private var buffer = [UInt8](repeating: 0, count: 256 << 10)
 
-    init(_ descriptor: consuming Descriptor) { self.descriptor = descriptor }
+    init(_ descriptor: consuming Descriptor, filter: (any EventFilter)? = nil) {
+        self.descriptor = descriptor
+        self.filter = filter
+    }
 
     /// Follows a program's output.
-    convenience init(running arguments: [String]) throws {
+    convenience init(running arguments: [String], filter: (any EventFilter)? = nil) throws {
         var ends: [Int32] = [-1, -1]
         try systemCall("pipe") { Int(pipe(&ends)) }
         defer { close(ends[1]) }
-        self.init(Descriptor(owning: ends[0]))
+        self.init(Descriptor(owning: ends[0]), filter: filter)
         let nothing = try Descriptor(opening: "/dev/null", flags: O_RDWR)
         let child = try spawn(
             arguments, input: nothing.number, output: ends[1], errors: nothing.number, hasOwnGroup: false)
@@ -72,17 +86,35 @@ final class Subscription {
     /// - Returns: whether there were events. Nil if the runtime has ended the subscription.
     func wait(atMost limit: Duration, onChange: () -> Void) -> Bool? {
         let end = ContinuousClock.now + limit
+        while ContinuousClock.now < end {
+            guard let hasEvents = readEvents(until: min(end, filter?.deadline ?? end), onChange) else { return nil }
+            guard hasEvents else { continue }
+            // One start causes several events.
+            usleep(50_000)
+            _ = readEvents(until: .now, onChange)
+            return true
+        }
+        return false
+    }
+
+    /// Like `wait`, but returns as soon as there was anything to read.
+    private func readEvents(until end: ContinuousClock.Instant, _ onChange: () -> Void) -> Bool? {
         var waited = [descriptor.number, veths?.number ?? -1].map { pollfd(fd: $0, events: Int16(POLLIN), revents: 0) }
-        repeat {
-            let remaining = Int32((end - .now) / .milliseconds(1))
-            guard remaining > 0, poll(&waited, 2, remaining) > 0 else { return false }
+        let milliseconds = ((end - .now) / Duration.milliseconds(1)).rounded(.up)
+        poll(&waited, 2, Int32(max(0, milliseconds)))
+        if waited[1].revents != 0 {
             _ = veths?.consumeArrivals()
             onChange()
-        } while waited[0].revents == 0
-        // One start causes several events.
-        usleep(50_000)
-        var events = [UInt8](repeating: 0, count: 256 << 10)
-        return read(descriptor.number, &events, events.count) > 0 ? true : nil
+        }
+        var output: [UInt8] = []
+        if waited[0].revents != 0 {
+            let count = buffer.withUnsafeMutableBytes { read(descriptor.number, $0.baseAddress, $0.count) }
+            guard count > 0 else { return nil }
+            output = Array(buffer.prefix(count))
+        }
+        let hasEvents = filter?.findsChange(in: output) ?? !output.isEmpty
+        if hasEvents { onChange() }
+        return hasEvents
     }
 }
 

@@ -127,6 +127,9 @@ extension Integration {
 
             try compose("docker compose --profile back down --timeout 0", on: back)
             try compose(Step.startBack.text, on: front)
+            let moved = try Step.composeFile.text.replacing("cache.back.", with: "cache.front.")
+            try writeText(moved, to: "\(lab.folder)/compose.yaml")
+            try compose(Step.startFront.text, on: front)
             try await expectVisitIsCounted()
         }
 

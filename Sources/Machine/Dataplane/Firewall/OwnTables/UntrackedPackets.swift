@@ -1,5 +1,4 @@
 internal import Addressing
-internal import FoundationEssentials
 internal import Netlink
 
 /// The rules that keep VXLAN's own packets out of connection tracking. VXLAN derives its source port from the inner
@@ -26,9 +25,9 @@ extension FirewallSnapshot {
     /// Runs nft. True if in doubt.
     static func rulesetNeedsTracking(_ family: IPFamily, timeout: Duration?) -> Bool {
         guard let text = try? FirewallCommand.run(["nft", "--json", "--terse", "list", "ruleset"], timeout: timeout),
-            let ruleset = try? JSONDecoder().decode(Ruleset.self, from: Data(text.utf8))
+            let rules = ListedRule.all(inJSON: text)
         else { return true }
-        return ruleset.needsTracking(besides: family == .v4 ? .v6 : .v4)
+        return rules.contains { $0.needsTracking(besides: family == .v4 ? .v6 : .v4) }
     }
 }
 
@@ -48,52 +47,20 @@ extension IPTables.Rule {
     }
 }
 
-/// The output of `nft --json list ruleset`.
-private struct Ruleset: Decodable {
-    struct Rule: Decodable {
-        var family: String
-        var table: String
-        var expr: [Words]
-
-        func needsTracking(besides other: IPFamily) -> Bool {
-            let isOtherProtocol = expr.contains {
-                $0.all.contains("==") && !$0.all.contains("udp")
-                    && !$0.all.isDisjoint(with: ["tcp", "icmp", "icmpv6", other.keyword])
-            }
-            let isOwn = FirewallTable(familyName: family, name: table)?.isOwn == true
-            guard family != other.keyword, !isOwn, !isOtherProtocol else { return false }
-            let namesPort = expr.contains { $0.all.contains("dport") }
-            return expr.map(\.all).contains { words in
-                guard words.contains("ct") else { return !namesPort && !words.isDisjoint(with: ["dnat", "snat"]) }
-                // A named set may hold any state.
-                if words.contains(where: { $0.hasPrefix("@") || ["original", "protocol"].contains($0) }) {
-                    return true
-                }
-                let named = words.intersection(["new", "untracked"]).count
-                return named == 1 || named == 2 && words.contains("vmap")
-            }
+extension ListedRule {
+    fileprivate func needsTracking(besides other: IPFamily) -> Bool {
+        let isOtherProtocol = statements.contains {
+            $0.contains("==") && !$0.contains("udp") && !$0.isDisjoint(with: ["tcp", "icmp", "icmpv6", other.keyword])
         }
-    }
-
-    struct Object: Decodable { var rule: Rule? }
-
-    var nftables: [Object]
-    func needsTracking(besides other: IPFamily) -> Bool {
-        nftables.contains { $0.rule?.needsTracking(besides: other) == true }
-    }
-}
-
-/// The keys and strings of a JSON value, at any depth.
-private struct Words: Decodable {
-    var all: Set<String> = []
-
-    init(from decoder: any Decoder) {
-        if let object = try? [String: Words](from: decoder) {
-            all = Set(object.keys).union(object.values.flatMap(\.all))
-        } else if let list = try? [Words](from: decoder) {
-            all = Set(list.flatMap(\.all))
-        } else if let text = try? String(from: decoder) {
-            all = [text]
+        let isOwn = FirewallTable(familyName: family, name: table)?.isOwn == true
+        guard family != other.keyword, !isOwn, !isOtherProtocol else { return false }
+        let namesPort = statements.contains { $0.contains("dport") }
+        return statements.contains { words in
+            guard words.contains("ct") else { return !namesPort && !words.isDisjoint(with: ["dnat", "snat"]) }
+            // A named set may hold any state.
+            if words.contains(where: { $0.hasPrefix("@") || ["original", "protocol"].contains($0) }) { return true }
+            let named = words.intersection(["new", "untracked"]).count
+            return named == 1 || named == 2 && words.contains("vmap")
         }
     }
 }

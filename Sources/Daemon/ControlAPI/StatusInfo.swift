@@ -260,6 +260,8 @@ package struct MemberInfo: Codable, Hashable, Sendable {
     package var instance: String?
     /// The age of the last report that feltd has of the machine. Nil unless a metered uplink lies between the two.
     package var reportAgeSeconds: Int?
+    /// The host name in the machine's --public-ip. Nil without one.
+    package var publicName: String?
 
     package init(
         node: String, nodeID: NodeIdentifier, address: Endpoint?, liveness: Liveness, incarnation: UInt64,

@@ -74,7 +74,10 @@ struct Up: AsyncParsableCommand {
                 StartFailure("feltd is already running; stop it to change its settings"), settings.logFormat)
         }
         let changes = ["run feltd in the foreground"]
-        if request.isDryRun { return request.report("would: \(changes[0])", changes: changes, nil) }
+        if request.isDryRun {
+            if let objection = Preflight(settings).objection { throw Feltd.end(objection, settings.logFormat) }
+            return request.report("would: \(changes[0])", changes: changes, nil)
+        }
         // The daemon's own thread answers the questions.
         Threads.start {
             let last = newcomer.wait { (try? $0.report.get()) != nil }

@@ -178,6 +178,7 @@ struct ClusterView: Sendable {
             info.sshAddress = paths.sshAddress(of: record.nodeID)
             info.reportAgeSeconds = gossip.reportAge(of: record.nodeID, at: now).map { Int($0.components.seconds) }
             info.instance = record.record.instance.name
+            info.publicName = record.record.publicName
             return info
         }
         return (members + banned).sorted { ($0.node, $0.nodeID) < ($1.node, $1.nodeID) }

@@ -9,7 +9,7 @@ internal import Netlink
 /// The checks of feltd's start that can run beside the running daemon. They change nothing.
 package struct Preflight: Sendable {
     /// Why feltd would refuse the settings.
-    var objection: StartFailure?
+    package internal(set) var objection: StartFailure?
     /// Why they do not fit the machine's interfaces and ports, as those are now.
     var networkProblem: String?
     /// Whether the machine would follow its token into another cluster.

@@ -6,18 +6,25 @@
 #       --volume /run/felt:/run/felt --volume /run/flannel:/run/flannel felt
 # The image's nft reads the host's sets. That of Debian 12 crashes on sets that nft 1.1.3 has made.
 ARG BASE=docker.io/library/debian:trixie-slim
+FROM $BASE AS package
+COPY .build/files/*.deb /files/
+RUN sha256sum /files/*.deb >/felt.sha256
+
 FROM $BASE
 # The group owns the control socket in the host's /run, so it gets a number that the host's groups are unlikely to have.
 RUN groupadd --gid 8473 felt \
     && apt-get update \
-    && apt-get install -y --no-install-recommends dnsmasq-base docker-cli iproute2 iptables nftables \
+    && apt-get install -y --no-install-recommends \
+        ca-certificates curl dnsmasq-base docker-cli inotify-tools iproute2 iptables nftables \
     && rm -rf /var/lib/apt/lists/* /var/cache/apt/*.bin
-COPY .build/files/*.deb /tmp/
-RUN dpkg --install "/tmp/felt_"*"_$(dpkg --print-architecture).deb" \
-    && rm /tmp/*.deb \
+# The package is mounted, so that no layer keeps it. podman's cache overlooks a change in a mount, but not in this file.
+COPY --from=package /felt.sha256 /usr/local/share/
+RUN --mount=type=bind,from=package,source=/files,target=/mnt \
+    dpkg --install "/mnt/felt_"*"_$(dpkg --print-architecture).deb" \
     && install -d -m 700 /var/lib/felt \
     && for name in iptables-save iptables-restore ip6tables ip6tables-save ip6tables-restore; do \
         ln -s iptables "/usr/local/sbin/$name"; \
     done
-COPY Packaging/image/iptables Packaging/image/felt-service Packaging/image/felt-setup /usr/local/sbin/
+COPY Packaging/image/common.sh /usr/local/lib/felt-common.sh
+COPY Packaging/image/iptables Packaging/image/felt-* /usr/local/sbin/
 ENTRYPOINT ["/usr/sbin/feltd"]

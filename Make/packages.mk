@@ -51,7 +51,7 @@ image: deb image-deps ## the container image and its compose.yaml, in .build/ima
 TEST_IMAGE = env FELT_SUITE=trixie Packaging/scripts/test-image.sh \
     $(DEB_OUTPUT)/felt_"$$($(RELEASE)/leasectl --version)"_*.deb .build/image .build/runtimes/bin/docker-compose
 test-image: image machine-deps runtimes
-	for part in create join host boot; do $(TEST_IMAGE) $$part || exit; done
+	for part in create join mistakes resolver host boot; do $(TEST_IMAGE) $$part || exit; done
 	Integration/with-wireguard $(TEST_IMAGE) nat
 
 # Lists the components of Felt with versions and licences (CycloneDX). Fails if one is missing.

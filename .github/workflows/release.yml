@@ -55,7 +55,7 @@ jobs:
         working-directory: Packaging/image
         run: |
           trap 'docker compose logs' EXIT
-          touch .env
+          docker compose run --rm host check
           docker compose up -d
           docker exec felt felt-setup create
           docker run --detach --network felt --name first --entrypoint sleep localhost/felt 300
@@ -96,3 +96,10 @@ jobs:
           sed "s|:-localhost/felt}|:-$image}|" Packaging/image/compose.yaml >files/compose.yaml
           grep -F "$image" files/compose.yaml
       - run: gh release create "$GITHUB_REF_NAME" --repo "$GITHUB_REPOSITORY" --generate-notes files/*
+  pull:
+    needs: publish
+    runs-on: ubuntu-24.04
+    permissions: {}
+    steps:
+      - name: Pull the image without logging in, as users do
+        run: docker pull "ghcr.io/${GITHUB_REPOSITORY,,}:${GITHUB_REF_NAME#v}"

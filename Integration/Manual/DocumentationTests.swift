@@ -11,6 +11,7 @@ extension Integration {
                 + ["seal", "invite", "user-data", "approve", "playbook"].map { "many \($0)" } + imageLabels)
         private static let imageLabels = [
             "install", "create", "join", "use", "setting", "upgrade", "guard", "firewalld", "uninstall",
+            "paste", "backup", "restore",
         ].map { "image \($0)" }
         private static let withoutNode = "lab without "
 

@@ -19,6 +19,13 @@ extension Integration {
             #expect(difference("settings", expected: expected, observed: listed) == nil)
         }
 
+        @Test func `the image's Compose file passes every setting on`() throws {
+            let file = "\(DocumentationPage.packageFolder)/Packaging/image/compose.yaml"
+            let listed = try Command.mustRun(["grep", "-oE", "FELTD_[A-Z0-9_]+", file]).lines
+            let expected = Setting.allCases.map(\.environmentName)
+            #expect(difference("variables", expected: expected, observed: listed) == nil)
+        }
+
         @Test func `every command, option and exit code of leasectl is listed`() throws {
             let page = try DocumentationPage(topic: "reference/commands")
             let help = try ProgramHelp(of: "leasectl")

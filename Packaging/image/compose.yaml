@@ -1,5 +1,6 @@
 # Felt on a machine that runs containers but installs no packages. See Documentation/guide/container-image.md.
-# Settings go into the file .env beside this one. Each service does the job of one of the package's systemd units.
+# Settings are variables: in the file .env beside this one, in the shell, or in a web interface such as Portainer.
+# Each service does the job of one of the package's systemd units.
 name: felt
 
 x-service: &service
@@ -9,7 +10,8 @@ x-service: &service
   read_only: true
   tmpfs: [/run, /tmp]
   cap_drop: [ALL]
-  security_opt: ["no-new-privileges:true"]
+  # SELinux would deny the services Docker's socket, and the host's /run/felt.
+  security_opt: ["no-new-privileges:true", "label:disable"]
   stop_grace_period: 5s
   logging:
     driver: json-file
@@ -34,7 +36,18 @@ services:
     <<: *service
     container_name: felt
     entrypoint: [felt-service, feltd]
-    env_file: .env
+    # Without values, so that only the variables that you have set reach feltd.
+    environment:
+      [FELTD_CONFIG, FELTD_INSTANCE, FELTD_STATE_DIR, FELTD_NETWORK, FELTD_SUBNET_LEN, FELTD_SUBNET_MIN,
+       FELTD_SUBNET_MAX, FELTD_IPV6_NETWORK, FELTD_IPV6, FELTD_SUBNET, FELTD_OBSERVER, FELTD_RECLAIM_AFTER,
+       FELTD_NET_CONF, FELTD_BACKEND, FELTD_VNI, FELTD_VXLAN_PORT, FELTD_DIRECT_ROUTING, FELTD_WIREGUARD_PORT,
+       FELTD_REQUIRE_ENCRYPTION, FELTD_NO_PLAIN_ROUTES, FELTD_NO_RELAY, FELTD_METERED, FELTD_RELAY_PORTS,
+       FELTD_CLIENT_PORT, FELTD_DEVICE, FELTD_MTU, FELTD_GBP, FELTD_LEARNING, FELTD_NO_UDP_CHECKSUM, FELTD_BLACKHOLE,
+       FELTD_IP_FORWARD, FELTD_JOIN, FELTD_JOIN_TIMEOUT, FELTD_NAME, FELTD_IFACE, FELTD_IFACE_REGEX,
+       FELTD_IFACE_CAN_REACH, FELTD_PUBLIC_IP, FELTD_BIND, FELTD_DISCOVER, FELTD_NO_DISCOVER, FELTD_KEY_FILE,
+       FELTD_INSECURE, FELTD_RUN_DIR, FELTD_SUBNET_FILE, FELTD_IP_MASQ, FELTD_NO_RUNTIME_RULES, FELTD_ALLOW_FROM,
+       FELTD_NO_TUNNEL_FILTER, FELTD_TRACK_TUNNEL, FELTD_FORWARD_CONTAINERS, FELTD_NO_NAMES, FELTD_DNS_PORT,
+       FELTD_CNI_CONF, FELTD_HOOKS, FELTD_CONTROL_GROUP, FELTD_LOG_LEVEL, FELTD_LOG_FORMAT]
     # iptables needs a raw socket.
     cap_add: [NET_ADMIN, NET_RAW]
     # feltd looks up the ports on which containers listen, to test whether a firewall cuts them off.
@@ -53,7 +66,7 @@ services:
       # Tells this machine from a copy of its disk.
       - *machine-id
     healthcheck:
-      test: [CMD, leasectl, status]
+      test: [CMD, felt-health]
       interval: 30s
 
   # Answers queries for Felt's names, also while feltd is down.
@@ -75,7 +88,7 @@ services:
       - /run/felt:/run/felt
       - *docker-socket
 
-  # Creates the Docker network `felt`, and moves it when the subnet changes.
+  # Creates the Docker network `felt`, again if it is removed, and moves it when the subnet changes.
   network:
     <<: *service
     entrypoint: [felt-service, network]
@@ -83,7 +96,10 @@ services:
     cap_add: [NET_ADMIN]
     volumes:
       - state:/var/lib/felt
+      - /run/felt:/run/felt:ro
       - /run/flannel:/run/flannel:ro
+      # Shows whether Docker has created a folder in place of the lock.
+      - ${FELT_XTABLES_LOCK:-/dev/null}:/run/xtables.lock:ro
       - *docker-socket
 
   # The status page and the metrics. COMPOSE_PROFILES=web turns them on.
@@ -98,14 +114,14 @@ services:
       - /run/felt:/run/felt:ro
 
   # For `docker compose run --rm leasectl doctor --root /host`, and for commands that need feltd stopped.
-  leasectl:
+  leasectl: &tool
     <<: *service
     profiles: [tools]
     entrypoint: [leasectl]
     restart: "no"
     # doctor enters the containers' networks, and reads their resolv.conf.
     cap_add: [NET_ADMIN, NET_RAW, SYS_ADMIN, SYS_PTRACE, DAC_READ_SEARCH]
-    security_opt: ["no-new-privileges:true", "apparmor:unconfined"]
+    security_opt: ["no-new-privileges:true", "label:disable", "apparmor:unconfined"]
     pid: host
     # The output may contain a token.
     logging: {driver: none}
@@ -119,8 +135,13 @@ services:
       - ${FELT_XTABLES_LOCK:-/dev/null}:/run/xtables.lock
       - *machine-id
 
+  # Tests the kernel before an installation, and uninstalls.
+  host:
+    <<: *tool
+    entrypoint: [felt-host]
+
 volumes:
-  # The machine's identity, its keys and its subnet.
+  # The machine's identity, its keys and its subnet. `docker compose down --volumes` destroys them.
   state:
     name: felt
   token:

@@ -6,6 +6,8 @@
 #   COMPOSE       the program docker-compose
 #   PART          create: creates a cluster, and lives through restarts, an upgrade, a move, faults and allow rules
 #                 join:   joins a cluster, on a host with iptables-legacy
+#                 mistakes: joins by one variable, and recovers from wrong tokens, a prune, a lost volume and the package
+#                 resolver: boots before DHCP has written resolv.conf, while its hub moves
 #                 host:   needs the host's kernel settings changed, and runs beside firewalld
 #                 boot:   counts the packets that pass at a boot before Felt's rules are loaded
 #                 nat:    joins from behind NAT, and requires encryption. The kernel must have WireGuard
@@ -371,6 +373,157 @@ part_join() {
     expect_working "the Containerfile's own command runs feltd, and Compose takes its state over"
     [ "$(identity)" = "$known" ] || fail "the identity has changed"
     uninstall
+}
+
+# MARK: Mistakes
+
+has_logged() { nas 'docker logs felt 2>&1' | grep "$1"; }
+has_network() { on 1 'docker network inspect felt'; }
+expect_uninstalled() {
+    follow uninstall
+    kernel_state | diff "$work/before" -
+    on 1 'test -z "$(docker ps --all --quiet)$(docker volume ls --quiet)$(ls /run/felt)"'
+}
+
+# Leaves the token of the package's cluster in `foreign`.
+start_beside_package() { # token
+    install_on 1 "$package"
+    quietly on 1 'feltd up'
+    foreign=$(on 1 'leasectl token')
+    refuses 1 'cd /srv/felt; docker compose run --rm host check'
+    follow paste "TOKEN=$1"
+    until_true has_logged "another feltd"
+    refuses 1 "echo $1 | docker exec -i felt felt-setup join"
+    refuses 1 'docker exec felt felt-health'
+    sleep 3
+    [ "$(nas 'docker inspect --format "{{.RestartCount}}" $(docker compose ps --all --quiet)' | sort -u)" = 0 ] ||
+        fail "a container restarts"
+    follow uninstall
+    quietly on 1 'leasectl status; test -s /run/flannel/subnet.env; dpkg --purge felt'
+    step "beside the package, the image waits and refuses to join, and uninstalling it spares the package"
+}
+
+use_wrong_tokens() { # token
+    refuses 1 "echo $foreign | docker exec -i felt felt-setup join"
+    grep -q "another cluster" "$work/refused"
+    follow paste "TOKEN=${1::40}"
+    until_true has_logged "Not using FELTD_JOIN.*damaged"
+    until_true leasectl status
+    # 0.4 stored such a token, and named the lock if the file existed.
+    nas "docker exec felt sh -c 'umask 077; echo $foreign >/etc/felt/token'
+        touch /run/xtables.lock; echo FELT_XTABLES_LOCK=/run/xtables.lock >.env"
+    follow paste "TOKEN=$foreign"
+    restart_machine
+    expect_working "a member boots with a foreign token in its file and in its variable"
+    quietly has_logged "Not using FELTD_JOIN.*another cluster"
+    quietly has_logged "Not using the stored token.*another cluster"
+    until_true on 1 'test -f /run/xtables.lock'
+    step "the lock of iptables is no folder"
+}
+
+miss_key_rotation() { # token
+    follow paste "TOKEN=$1"
+    quietly on 1 'docker stop felt'
+    quietly on 2 'old=$(leasectl key list -o name); leasectl key add --generate
+        leasectl key use --force $(leasectl key list -o name | grep -v $old); leasectl key remove --force $old'
+    quietly on 1 'docker start felt'
+    follow join "TOKEN=$(on 2 'leasectl token')"
+    until_true on 2 'leasectl status shop1 -o jsonl | grep "\"answered\":true"'
+    expect_working "a member that has missed a key rotation accepts a new token, although its variable has the old one"
+}
+
+part_mistakes() {
+    local token foreign known
+    boot 1
+    boot 2
+    install_image
+    expect_uninstalled
+    start_package
+    token=$(on 2 'leasectl token')
+    start_beside_package "$token"
+
+    follow paste "TOKEN=$foreign"
+    until_true nas 'docker exec felt test -e /var/lib/felt/keys'
+    expect_uninstalled
+    follow paste "export FELTD_VNI=7; TOKEN=$token"
+    until_true has_logged contradict
+    refuses 1 'docker exec felt felt-setup create'
+    expect_uninstalled
+    step "uninstalling works after a join that nobody has answered, and after one that was refused"
+
+    nas 'test ! -e .env'
+    follow paste "TOKEN=$token"
+    until_true has_network
+    on 1 'docker system prune --force' | grep -x felt >/dev/null
+    until_true has_network
+    serve 1 web1
+    start_stranger
+    expect_working "one variable joins without .env, and the network returns after a prune"
+    use_wrong_tokens "$token"
+    miss_key_rotation "$token"
+
+    known=$(identity)
+    follow backup
+    quietly nas 'docker compose down -v'
+    follow restore
+    expect_working "a backup undoes the loss of the volumes"
+    [ "$(identity)" = "$known" ] || fail "the identity has changed"
+    quietly leasectl leave --force --wait
+    follow join "TOKEN=$(on 2 'leasectl token')"
+    expect_working "a machine that has left joins again"
+    uninstall
+
+    quietly on 2 'leasectl access enable'
+    follow paste "TOKEN=$(on 2 'leasectl invite' 2>&1 | grep -om 1 'felt2-[A-Za-z0-9_-]*')"
+    until_true has_network
+    quietly on 1 'docker restart felt'
+    until_true leasectl status --all
+    quietly has_logged "no longer needs"
+    quietly on 1 'docker compose --project-directory /srv/felt stop; docker network rm felt'
+    expect_uninstalled
+    step "a member starts with its used invitation, and uninstalling needs neither feltd nor the network"
+}
+
+# MARK: An empty resolv.conf
+
+# Runs the health check now, and prints how often it has restarted the container since the boot.
+resolver_restarts() {
+    on 1 'docker exec felt felt-health >/dev/null 2>&1 || true; cat /run/felt/resolver-restarts 2>/dev/null | wc -l'
+}
+is_alone() { { leasectl status -o jsonl || true; } | grep '"alive":0'; }
+
+part_resolver() {
+    boot 1
+    boot 2
+    echo 192.168.60.2 hub.example >"$work/hosts"
+    ip netns exec "$name-sw" dnsmasq --no-daemon --conf-file=/dev/null --no-resolv --no-hosts --local=/example/ \
+        --addn-hosts="$work/hosts" 2>/dev/null &
+    pings+=($!)
+    on 1 ': >/etc/resolv.conf'
+    install_image
+    start_package --no-discover
+    follow join "TOKEN=$(on 2 'leasectl token')"
+    on 2 'systemctl stop feltd'
+    until_true is_alone
+    [ "$(resolver_restarts)" = 0 ] || fail "the container restarts, although it needs no name"
+    quietly on 2 'feltd up --public-ip hub.example'
+    until_true nas 'docker exec felt leasectl members -o json | grep hub.example'
+    [ "$(resolver_restarts)" = 0 ] || fail "the container restarts, although a peer answers"
+    step "an empty resolv.conf restarts nothing while no name is needed, or while a peer answers"
+
+    # As if machine 1 were behind NAT, the hub can only answer it.
+    on 2 'nft "table ip nat1 { chain out { type filter hook output priority 0; ip daddr 192.168.60.1 ct state new drop; }; }"
+        ip address flush dev eth0; ip address add 192.168.60.9/24 dev eth0; ip route add default via 192.168.60.254'
+    echo 192.168.60.9 hub.example >"$work/hosts"
+    kill -HUP "${pings[0]}"
+    until_true on 1 'test -s /run/felt/resolver-restarts'
+    until_true is_alone
+    [ "$(resolver_restarts)" = 1 ] || fail "the restarts do not back off"
+    on 1 'echo nameserver 192.168.60.254 >/etc/resolv.conf'
+    until_true nas 'docker exec felt grep ^nameserver /etc/resolv.conf'
+    serve 1 web1
+    until_true fetches 1 web2
+    step "once the host has a name server, the machine finds its hub at the new address"
 }
 
 # MARK: The host's settings

@@ -48,6 +48,13 @@ package struct DockerEngine {
         return (inspected.compactMap { RuntimeContainer(inspected: $0, networks: networks) }, networks)
     }
 
+    /// The daemon's ID, and whether it works without iptables. Only API 1.49 and later tell that, so an older client's
+    /// `docker info` does not. A request without a version gets the daemon's latest.
+    package func firewall() throws -> (daemon: String?, usesNftables: Bool) {
+        let info = try get("/info")
+        return (info?["ID"]?.string, info?["FirewallBackend"]?["Driver"]?.string?.hasPrefix("nftables") == true)
+    }
+
     /// With HTTP/1.0, the answer has no chunks and ends with the connection.
     private func request(_ path: String) throws -> Descriptor {
         let number = Socket.open(AF_UNIX, SOCK_STREAM)

@@ -1,5 +1,6 @@
 import ArgumentParser
 internal import ControlAPI
+internal import Diagnosis
 internal import POSIX
 
 /// A container runtime on this machine.
@@ -50,7 +51,12 @@ enum ContainerRuntime: String, CaseIterable, ExpressibleByArgument {
         guard !info.contains("buildahVersion") else {
             throw ControlError(.conflict, "`docker` is podman on this machine: run `leasectl network podman`")
         }
-        return info.contains("\"Driver\":\"nftables")
+        if info.contains("\"Driver\":\"nftables") { return true }
+        guard let local = try? DockerEngine(limitSeconds: 60).firewall(), let daemon = local.daemon else {
+            return false
+        }
+        // A context may lead the client to another daemon than the local socket's.
+        return local.usesNftables && info.contains(daemon)
     }
 
     /// Why a command failed: what follows the warnings in its output, as one line.

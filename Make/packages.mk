@@ -1,7 +1,7 @@
 # The packages, and their tests.
 
 .PHONY: deb-deps rpm-deps machine-deps deb test-deb test-debian-13 sbom rehearsal-deps rehearse-release \
-    rehearse-install-line rehearse-arm64 image-deps image test-image
+    rehearse-install-line rehearse-arm64 image-deps image test-image test-kubernetes
 
 DEB_OUTPUT = .build/deb
 
@@ -44,7 +44,7 @@ image-deps:
 	@{ $(call INSTALLED,podman debootstrap); } || { apt-get update -qq && \
 	    apt-get install -y -qq --no-install-recommends podman debootstrap; }
 
-image: deb image-deps ## the container image and its compose.yaml, in .build/image
+image: deb image-deps ## the container image, compose.yaml and kube-felt.yaml, in .build/image
 	Packaging/scripts/image.sh $(DEB_OUTPUT)/felt_"$$($(RELEASE)/leasectl --version)"_*.deb .build/image
 
 # Follows the guide's page for the image on Debian 13 machines with Docker. Crossing NAT needs the test kernel's WireGuard.
@@ -53,6 +53,11 @@ TEST_IMAGE = env FELT_SUITE=trixie Packaging/scripts/test-image.sh \
 test-image: image machine-deps runtimes
 	for part in create join mistakes resolver host boot; do $(TEST_IMAGE) $$part || exit; done
 	Integration/with-wireguard $(TEST_IMAGE) nat
+
+# Follows the guide's page for Kubernetes on three nodes, beside a machine with the package.
+test-kubernetes: image machine-deps application-deps
+	FELT_SUITE=trixie Packaging/scripts/test-kubernetes.sh \
+	    $(DEB_OUTPUT)/felt_"$$($(RELEASE)/leasectl --version)"_*.deb .build/image .build/kubernetes/bin
 
 # Lists the components of Felt with versions and licences (CycloneDX). Fails if one is missing.
 sbom: build

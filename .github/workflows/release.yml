@@ -82,7 +82,7 @@ jobs:
         with:
           merge-multiple: true
           path: files
-      - name: Push the image, and name it in compose.yaml
+      - name: Push the image, and name it in compose.yaml and kube-felt.yaml
         run: |
           image=ghcr.io/${GITHUB_REPOSITORY,,}:${GITHUB_REF_NAME#v}
           docker login ghcr.io --username "$GITHUB_ACTOR" --password-stdin <<<"$GH_TOKEN"
@@ -95,6 +95,8 @@ jobs:
           rm files/felt-image_*
           sed "s|:-localhost/felt}|:-$image}|" Packaging/image/compose.yaml >files/compose.yaml
           grep -F "$image" files/compose.yaml
+          sed "s|image: localhost/felt|image: $image|" Packaging/kubernetes/kube-felt.yaml >files/kube-felt.yaml
+          grep -F "$image" files/kube-felt.yaml
       - run: gh release create "$GITHUB_REF_NAME" --repo "$GITHUB_REPOSITORY" --generate-notes files/*
   pull:
     needs: publish

@@ -4,11 +4,13 @@ extension Integration {
     /// Everything that the documentation names exists, and the commands that it tells readers to run work.
     @Suite(.serialized) struct DocumentationTests {
         /// The labels of runnable blocks. The blocks labelled `lab` run here, the others in the tests in Containers,
-        /// FlannelMoveTests, WalkThroughTests, RecipeTests, UpAgainTests, test-many.sh and test-image.sh.
+        /// FlannelMoveTests, WalkThroughTests, RecipeTests, UpAgainTests, and the tests in Packaging/scripts.
         private static let labels = Set(
             ["lab", "podman", "docker", "nspawn", "hook", "wrong key"] + FlannelMoveTests.Step.allCases.map(\.rawValue)
                 + WalkThrough.Step.allCases.map(\.rawValue) + RecipeTests.Step.allCases.map(\.rawValue)
-                + ["seal", "invite", "user-data", "approve", "playbook"].map { "many \($0)" } + imageLabels)
+                + ["seal", "invite", "user-data", "approve", "playbook"].map { "many \($0)" } + imageLabels
+                + kubernetesLabels)
+        private static let kubernetesLabels = ["install", "token", "remove"].map { "kubernetes \($0)" }
         private static let imageLabels = [
             "install", "create", "join", "use", "setting", "upgrade", "guard", "firewalld", "uninstall",
             "paste", "backup", "restore",

@@ -1,5 +1,6 @@
 #!/bin/bash
-# Builds the container image from a package: image.sh PACKAGE OUTPUT. Writes an archive for `docker load`, and compose.yaml.
+# Builds the container image from a package: image.sh PACKAGE OUTPUT. Writes an archive for `docker load`, compose.yaml
+# and kube-felt.yaml.
 # It pulls nothing: it makes the base image from the packages of Debian 13, and keeps it in .build/image-store.
 # Needs root, debootstrap and podman.
 set -euo pipefail
@@ -41,5 +42,5 @@ builder build --isolation chroot --network host --pull=never --layers --build-ar
 rm -f "$output/felt-image.tar"
 builder save --quiet --output "$output/felt-image.tar" localhost/felt
 builder image prune --force >/dev/null
-cp Packaging/image/compose.yaml "$output/"
+cp Packaging/image/compose.yaml Packaging/kubernetes/kube-felt.yaml "$output/"
 ls -l "$output"

@@ -18,38 +18,15 @@ package=$(readlink -f "$1") files=$(readlink -f "$2") compose=$(readlink -f "$3"
 page=$(readlink -f "$(dirname "$0")/../../Documentation/guide/container-image.md")
 # shellcheck source=Packaging/scripts/machines.sh
 . "$(dirname "$0")/machines.sh"
+# shellcheck source=Packaging/scripts/image-machines.sh
+. "$(dirname "$0")/image-machines.sh"
 
 # MARK: The machines. 1 has the image, and 2 the package.
 
-pings=() mounts=()
-finish() {
-    local status=$? index
-    set +e
-    [ $status = 0 ] || [ -z "${leader[1]:-}" ] || on 1 'cd /srv/felt; timeout 20 docker compose logs --tail 15' >&2
-    [ ${#pings[@]} = 0 ] || kill "${pings[@]}" 2>/dev/null
-    for machine in "${!starter[@]}"; do power_off "$machine"; done
-    for ((index = ${#mounts[@]} - 1; index >= 0; index--)); do umount --lazy "${mounts[index]}"; done
-    clean
-}
-trap finish EXIT
-
-fail() { echo "$*" >&2 && exit 1; }
+show_logs() { on 1 'cd /srv/felt; timeout 20 docker compose logs --tail 15'; }
 switch() { ip netns exec "$name-sw" "$@"; }
-attach() { mount "$@" && mounts+=("${*: -1}"); }
 
-# The disks are overlays, because the test kernel has no room for copies. Docker's own overlays cannot lie on another.
-disks=$work/disks
-mkdir "$disks"
-[ "$(stat --file-system --format %T "$work")" != overlayfs ] || attach -t tmpfs -o size=90% disks "$disks"
-for machine in 1 2; do
-    mkdir -p "$work/$machine" "$disks/$machine"/{upper,work,docker}
-    attach -t overlay -o "lowerdir=$image,upperdir=$disks/$machine/upper,workdir=$disks/$machine/work" disk "$work/$machine"
-    mkdir -p "$work/$machine/var/lib/docker"
-    attach --bind "$disks/$machine/docker" "$work/$machine/var/lib/docker"
-    echo "shop$machine" >"$work/$machine/etc/hostname"
-    systemd-id128 new >"$work/$machine/etc/machine-id"
-    echo nameserver 192.168.60.254 >"$work/$machine/etc/resolv.conf"
-done
+for machine in 1 2; do make_disk $machine; done
 install -D "$compose" "$work/1/usr/local/lib/docker/cli-plugins/docker-compose"
 install -D -m 644 "$files/compose.yaml" "$work/1/srv/felt/compose.yaml"
 touch "$work/1/srv/felt/felt-image.tar"
@@ -57,16 +34,7 @@ attach --bind -o ro "$files/felt-image.tar" "$work/1/srv/felt/felt-image.tar"
 
 nas() { on 1 "cd /srv/felt; $1"; }
 leasectl() { nas "docker exec felt leasectl $*"; }
-quietly() { "$@" >"$work/output" 2>&1 || { cat "$work/output" >&2 && fail "failed: $*"; }; }
-
-# Runs a block of the page.
-follow() { # label, [variables]
-    local block
-    block=$(sed -n "/<!-- run: image $1 -->/,/^\`\`\`\$/p" "$page" | sed '1,2d; $d')
-    [ -n "$block" ] || fail "the page has no block $1"
-    quietly nas "${2:-}
-$block"
-}
+follow() { quietly nas "${2:-}"$'\n'"$(block "$page" "image $1")"; } # label, [variables]
 
 start_docker() { # machine
     on "$1" 'systemctl enable --quiet --now docker; tar -C /usr -c bin/busybox | docker import - busybox >/dev/null'
@@ -96,7 +64,6 @@ fetches() { # machine, container
     on "$1" "docker exec web$1 busybox timeout 5 busybox wget -qO- http://$2.felt.internal/hostname" | grep -q .
 }
 has_left() { address_of 1 web1 | grep '^10\.244' | grep -vx "$1"; }
-fails() { ! "$@"; }
 identity() { nas 'sha256sum <$(docker volume inspect --format "{{.Mountpoint}}" felt)/identity'; }
 
 # The switch is a host in the machine's LAN that is no member.
@@ -110,7 +77,7 @@ start_stranger() {
     route_stranger
     for host in 2 3; do
         ip netns exec "$name-sw" ping -n -i 0.01 -w 3000 "${address%.*}.$host" >>"$work/stranger" 2>&1 &
-        pings+=($!)
+        background+=($!)
     done
 }
 answers_to_stranger() { grep -c 'bytes from 10\.244' "$work/stranger" || true; }
@@ -120,7 +87,7 @@ expect_working() {
     until_true fetches 2 web1
     until_true on 1 'getent hosts web2.felt.internal'
     until_true leasectl status --all
-    kill -0 "${pings[@]}"
+    kill -0 "${background[@]}"
     [ "$(answers_to_stranger)" = 0 ] || fail "a stranger has reached a container"
     step "$*"
 }
@@ -498,7 +465,7 @@ part_resolver() {
     echo 192.168.60.2 hub.example >"$work/hosts"
     ip netns exec "$name-sw" dnsmasq --no-daemon --conf-file=/dev/null --no-resolv --no-hosts --local=/example/ \
         --addn-hosts="$work/hosts" 2>/dev/null &
-    pings+=($!)
+    background+=($!)
     on 1 ': >/etc/resolv.conf'
     install_image
     start_package --no-discover
@@ -512,10 +479,10 @@ part_resolver() {
     step "an empty resolv.conf restarts nothing while no name is needed, or while a peer answers"
 
     # As if machine 1 were behind NAT, the hub can only answer it.
-    on 2 'nft "table ip nat1 { chain out { type filter hook output priority 0; ip daddr 192.168.60.1 ct state new drop; }; }"
+    on 2 'nft "table ip router { chain out { type filter hook output priority 0; udp dport 8473 ct state new drop; }; }"
         ip address flush dev eth0; ip address add 192.168.60.9/24 dev eth0; ip route add default via 192.168.60.254'
     echo 192.168.60.9 hub.example >"$work/hosts"
-    kill -HUP "${pings[0]}"
+    kill -HUP "${background[0]}"
     until_true on 1 'test -s /run/felt/resolver-restarts'
     until_true is_alone
     [ "$(resolver_restarts)" = 1 ] || fail "the restarts do not back off"

@@ -1,0 +1,182 @@
+#!/bin/bash
+# Follows Documentation/guide/kubernetes.md on Debian machines. 1 is a node with the control plane, 2 the node that the
+# others join, and 3 a later node. 4 has the package and Docker.
+#
+# Usage: test-kubernetes.sh PACKAGE IMAGE_FOLDER PROGRAMS
+#   IMAGE_FOLDER  what image.sh has written
+#   PROGRAMS      a folder with etcd and the programs of Kubernetes
+# Needs what machines.sh needs, and the CNI plugins in /usr/lib/cni.
+# shellcheck disable=SC2016  # The machines expand these.
+set -euo pipefail
+package=$(readlink -f "$1") files=$(readlink -f "$2") programs=$(readlink -f "$3")
+top=$(readlink -f "$(dirname "$0")/../..")
+page=$top/Documentation/guide/kubernetes.md
+# shellcheck source=Packaging/scripts/machines.sh
+. "$(dirname "$0")/machines.sh"
+# shellcheck source=Packaging/scripts/image-machines.sh
+. "$(dirname "$0")/image-machines.sh"
+
+admin() { on 1 "cd /srv/lab; export PATH=\$PATH:/opt/kubernetes KUBECONFIG=/srv/lab/kubeconfig; $1"; }
+kubectl() { admin "kubectl --request-timeout=60s $*"; }
+follow() { quietly admin "${2:-}"$'\n'"$(block "$page" "kubernetes $1")"; } # label, [variables]
+show_logs() {
+    kubectl get pods --all-namespaces -o wide
+    kubectl -n kube-system logs -l app --all-containers --prefix --tail 15
+    on 1 'journalctl -u kubernetes -n 20'
+}
+
+# MARK: The machines
+
+# busybox is the pods' only image, and also holds their namespaces.
+make_pod_image() {
+    on 4 'systemctl start docker; tar -C /usr -c bin/busybox |
+        docker import --change "CMD [\"/bin/busybox\", \"sleep\", \"inf\"]" - pause:1 >/dev/null
+        docker save pause:1' >"$work/lab/pause.tar"
+}
+
+share() { # machine, folder, its place there
+    mkdir -p "$work/$1$3"
+    attach --bind "$2" "$work/$1$3"
+}
+
+make_node() { # machine
+    make_disk "$1"
+    share "$1" "$work/lab" /srv/lab
+    share "$1" "$files" /srv/image
+    share "$1" "$programs" /opt/kubernetes
+    share "$1" /usr/lib/cni /usr/lib/cni
+}
+
+# The kubelet needs the cgroup controllers, which this machine may have in hierarchies of version 1.
+mount_controllers() {
+    [ "$(stat --file-system --format %T /sys/fs/cgroup)" = tmpfs ] || return 0
+    echo 'mount -t tmpfs cgroups /sys/fs/cgroup'
+    awk '$3 == "cgroup" { print "mkdir " $2 "; mount -t cgroup -o " $4 " cgroup " $2 }' /proc/mounts
+}
+
+# The pods' groups there outlast the machines. The kernel refuses to remove a group that is in use.
+trap 'finish; rmdir /sys/fs/cgroup/*/k8s.io/{*/,} 2>/dev/null' EXIT
+
+start_node() { # machine, [control]
+    boot "$1"
+    on "$1" 'cat >/run/node.sh; systemd-run --quiet --unit kubernetes -p Delegate=yes unshare --mount sh -eu /run/node.sh' <<END
+$(mount_controllers)
+ln -s null /dev/kmsg
+sysctl -qw net.ipv4.ip_forward=1
+export PATH=\$PATH:/opt/kubernetes CNI_FOLDER=/etc/cni/net.d SNAPSHOTTER=overlayfs IMAGE=/srv/image/felt-image.tar
+exec /srv/lab/start-kubernetes /srv/lab shop$1 192.168.60.1 ${2:-}
+END
+}
+
+# MARK: Pods
+
+start_pod() { # machine
+    until_true kubectl wait node "shop$1" --for=condition=Ready --timeout=20s
+    quietly kubectl apply -f - <<END
+apiVersion: apps/v1
+kind: StatefulSet
+metadata: {name: web$1}
+spec:
+  selector: {matchLabels: {app: web$1}}
+  template:
+    metadata: {labels: {app: web$1}}
+    spec:
+      nodeSelector: {kubernetes.io/hostname: shop$1}
+      dnsPolicy: Default
+      terminationGracePeriodSeconds: 1
+      containers:
+        - {name: web, image: "pause:1", command: [/bin/busybox, sh, -c, "httpd -h /etc; nc -ll -p 7 -e /bin/busybox cat"]}
+END
+}
+in_pod() { kubectl exec "web$1-0" -- /bin/busybox sh -c "'$2'"; }
+fetches() { in_pod "$1" "timeout 5 busybox wget -qO- http://$2/hostname" | grep .; }
+expect_connected() { # two machines
+    until_true fetches "$1" "web$2-0.felt.internal"
+    until_true fetches "$2" "web$1-0.felt.internal"
+}
+felt_is_ready() { kubectl -n kube-system wait pod -l app=felt --field-selector "spec.nodeName=shop$1" --for=condition=Ready; }
+
+leftovers() { # machine
+    on "$1" 'ip -oneline link | cut -d: -f2 | cut -d@ -f1; ip route show table all | grep -v fe80; ip rule
+        { nft list tables; iptables-save; ps -eo comm; } | grep -v KUBE- | grep -E "felt|flannel|10\.244|leasectl|dnsmasq" || true
+        find /var/lib/*felt /run/felt /run/flannel /etc/cni/net.d -mindepth 1 2>/dev/null || true' | sort
+}
+
+update_under_traffic() {
+    local stream
+    in_pod 1 'until [ -e /done ]; do echo .; usleep 100000; done | tee /sent | nc web2-0.felt.internal 7 >/echoed' &
+    stream=$!
+    in_pod 3 'until [ -e /done ]; do wget -qO- http://10.96.0.80/hostname || echo failed; usleep 200000; done' \
+        >"$work/requests" &
+    background=("$stream" $!)
+    until_true in_pod 1 'test -s /echoed'
+    quietly kubectl -n kube-system rollout restart daemonset/felt
+    quietly admin 'kubectl -n kube-system rollout status daemonset/felt --timeout=5m'
+    kill -0 $stream
+    for machine in 1 3; do in_pod $machine 'touch /done'; done
+    wait "${background[@]}"
+    background=()
+    in_pod 1 'cmp /sent /echoed'
+    [ "$(sort -u "$work/requests")" = web2-0 ] || fail "a request has failed: $(sort "$work/requests" | uniq -c)"
+    step "a rolling update loses neither a lasting connection nor one of $(wc -l <"$work/requests") new ones"
+}
+
+# MARK: The story
+
+mkdir "$work/lab"
+cp "$files/kube-felt.yaml" "$top/Integration/Containers/start-kubernetes" "$work/lab"
+make_disk 4
+boot 4
+make_pod_image
+for machine in 1 2 3; do make_node $machine; done
+start_node 1 control
+start_node 2
+until_true test -e "$work/lab/ready"
+until_true kubectl get node shop1 shop2
+leftovers 1 >"$work/before"
+step "Kubernetes runs"
+
+follow install NODES=192.168.60.2
+for machine in 1 2; do start_pod $machine; done
+expect_connected 1 2
+step "the nodes start at once and form one cluster, and pods fetch each other by name"
+kubectl -n kube-system get pods -o json >"$work/pods"
+fails grep -E '"privileged": true|serviceaccount|preStop' "$work/pods" || fail "a pod has too many rights, or a hook"
+
+start_node 3
+until_true kubectl get node shop3
+start_pod 3
+expect_connected 1 3
+step "a later node joins"
+
+quietly kubectl expose pod web2-0 --port 80 --cluster-ip 10.96.0.80
+for machine in 1 2 3; do until_true fetches $machine 10.96.0.80; done
+step "a Service answers on all nodes"
+
+follow token
+token=$(<"$work/output")
+install_on 4 "$package"
+quietly on 4 'feltd up --join -; leasectl network docker
+    docker run --detach --network felt --name db pause:1 /bin/busybox httpd -f -h /etc' <<<"$token"
+until_true fetches 1 db.felt.internal
+until_true on 4 'docker exec db /bin/busybox timeout 5 busybox wget -qO- http://web3-0.felt.internal/hostname'
+until_true on 4 'leasectl status --all --strict'
+step "pods and Docker's containers on a machine with the package reach each other"
+
+update_under_traffic
+
+subnet=$(on 3 'cat /run/felt/subnet.env')
+power_off 2
+power_off 3
+start_node 3
+until_true on 3 'test -s /run/felt/subnet.env'
+expect_connected 1 3
+for machine in 1 3; do until_true felt_is_ready $machine; done
+[ "$(on 3 'cat /run/felt/subnet.env')" = "$subnet" ] || fail "the subnet has changed"
+step "a node reboots and gets ready while the named node is off"
+
+follow remove NODE=shop1
+leftovers 1 | diff "$work/before" -
+until_true on 4 'leasectl members -o jsonl | grep shop1 | grep departed'
+until_true fetches 3 db.felt.internal
+step "removing Felt from a node frees its subnet, and leaves no interface, route, rule, process or file"

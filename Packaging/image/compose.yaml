@@ -67,7 +67,10 @@ services:
       - *machine-id
     healthcheck:
       test: [CMD, felt-health]
-      interval: 30s
+      # One check takes almost as much processor time as a minute of feltd.
+      interval: 60s
+      retries: 2
+      start_period: 30s
 
   # Answers queries for Felt's names, also while feltd is down.
   dns:

@@ -483,6 +483,7 @@ part_resolver() {
         ip address flush dev eth0; ip address add 192.168.60.9/24 dev eth0; ip route add default via 192.168.60.254'
     echo 192.168.60.9 hub.example >"$work/hosts"
     kill -HUP "${background[0]}"
+    until_true is_alone
     until_true on 1 'test -s /run/felt/resolver-restarts'
     until_true is_alone
     [ "$(resolver_restarts)" = 1 ] || fail "the restarts do not back off"

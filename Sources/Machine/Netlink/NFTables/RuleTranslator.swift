@@ -9,6 +9,20 @@ internal import Glibc
 struct RuleTranslator {
     private struct UnknownWord: Error {}
 
+    /// A statement that has no variable part.
+    private struct Phrase {
+        let text: String
+        /// The transport protocol that it checks for, so that a later port need not.
+        let transport: Int?
+        let expressions: [RuleExpression]
+
+        init(_ text: String, transport: Int? = nil, _ expressions: [RuleExpression]) {
+            self.text = text
+            self.transport = transport
+            self.expressions = expressions
+        }
+    }
+
     private let family: IPFamily
     private var words: ArraySlice<Substring>
     private var expressions: [RuleExpression] = []
@@ -24,59 +38,58 @@ struct RuleTranslator {
         return translator.expressions
     }
 
-    /// The statements that have no variable part.
-    private static let phrases: [(text: String, expressions: [RuleExpression])] = [
-        ("accept", [.accept]),
-        ("drop", [.drop]),
-        ("return", [.leaveChain]),
-        ("notrack", [.untrack]),
-        ("masquerade fully-random", [.masqueradeRandomly]),
-        ("masquerade", [.masquerade]),
+    private static let phrases: [Phrase] = [
+        Phrase("accept", [.accept]),
+        Phrase("drop", [.drop]),
+        Phrase("return", [.leaveChain]),
+        Phrase("notrack", [.untrack]),
+        Phrase("masquerade fully-random", [.masqueradeRandomly]),
+        Phrase("masquerade", [.masquerade]),
         // linux/netfilter/nf_conntrack_common.h.
-        ("ct direction original", [.connection(NFT_CT_DIRECTION), .compare([0])]),
-        ("ct direction reply", [.connection(NFT_CT_DIRECTION), .compare([1])]),
-        ("ct state related", [.connection(NFT_CT_STATE)] + hasAny(of: 0x04)),
-        ("ct state new", [.connection(NFT_CT_STATE)] + hasAny(of: 0x08)),
-        ("ct status dnat", [.connection(NFT_CT_STATUS)] + hasAny(of: 0x20)),
-        ("ct status snat", [.connection(NFT_CT_STATUS)] + hasAny(of: 0x10)),
-        ("ct status confirmed", [.connection(NFT_CT_STATUS)] + hasAny(of: 0x08)),
-        ("ct status snat,dnat", [.connection(NFT_CT_STATUS)] + hasAny(of: 0x30)),
-        ("ct status & dnat == 0", [.connection(NFT_CT_STATUS)] + hasNone(of: 0x20)),
-        ("ip protocol 17", [.load(.ipv4Protocol), .compare([17])]),
-        ("meta iif 0", [.meta(NFT_META_IIF), .compare([0, 0, 0, 0])]),
+        Phrase("ct direction original", [.connection(NFT_CT_DIRECTION), .compare([0])]),
+        Phrase("ct direction reply", [.connection(NFT_CT_DIRECTION), .compare([1])]),
+        Phrase("ct state related", [.connection(NFT_CT_STATE)] + hasAny(of: 0x04)),
+        Phrase("ct state new", [.connection(NFT_CT_STATE)] + hasAny(of: 0x08)),
+        Phrase("ct status dnat", [.connection(NFT_CT_STATUS)] + hasAny(of: 0x20)),
+        Phrase("ct status snat", [.connection(NFT_CT_STATUS)] + hasAny(of: 0x10)),
+        Phrase("ct status confirmed", [.connection(NFT_CT_STATUS)] + hasAny(of: 0x08)),
+        Phrase("ct status snat,dnat", [.connection(NFT_CT_STATUS)] + hasAny(of: 0x30)),
+        Phrase("ct status & dnat == 0", [.connection(NFT_CT_STATUS)] + hasNone(of: 0x20)),
+        Phrase("ip protocol 17", transport: IPPROTO_UDP, [.load(.ipv4Protocol), .compare([17])]),
+        Phrase("meta iif 0", [.meta(NFT_META_IIF), .compare([0, 0, 0, 0])]),
         // PACKET_OTHERHOST (linux/if_packet.h).
-        ("meta pkttype other", [.meta(NFT_META_PKTTYPE), .compare([3])]),
-        ("meta pkttype set other", [.constant([3]), .storeMeta(NFT_META_PKTTYPE)]),
-        ("fib saddr type local", address(NFTA_FIB_F_SADDR, is: RTN_LOCAL)),
-        ("fib saddr type != local", address(NFTA_FIB_F_SADDR, is: RTN_LOCAL, NFT_CMP_NEQ)),
-        ("fib daddr type local", address(NFTA_FIB_F_DADDR, is: RTN_LOCAL)),
-        ("fib daddr type != local", address(NFTA_FIB_F_DADDR, is: RTN_LOCAL, NFT_CMP_NEQ)),
-        (
+        Phrase("meta pkttype other", [.meta(NFT_META_PKTTYPE), .compare([3])]),
+        Phrase("meta pkttype set other", [.constant([3]), .storeMeta(NFT_META_PKTTYPE)]),
+        Phrase("fib saddr type local", address(NFTA_FIB_F_SADDR, is: RTN_LOCAL)),
+        Phrase("fib saddr type != local", address(NFTA_FIB_F_SADDR, is: RTN_LOCAL, NFT_CMP_NEQ)),
+        Phrase("fib daddr type local", address(NFTA_FIB_F_DADDR, is: RTN_LOCAL)),
+        Phrase("fib daddr type != local", address(NFTA_FIB_F_DADDR, is: RTN_LOCAL, NFT_CMP_NEQ)),
+        Phrase(
             "fib saddr . iif oif exists",
             [
                 .routeLookup(NFT_FIB_RESULT_OIF, by: NFTA_FIB_F_SADDR, NFTA_FIB_F_IIF, NFTA_FIB_F_PRESENT),
                 .compare([1, 0, 0, 0]),
             ]
         ),
-        (
+        Phrase(
             "fib daddr oif missing",
             [.routeLookup(NFT_FIB_RESULT_OIF, by: NFTA_FIB_F_DADDR, NFTA_FIB_F_PRESENT), .compare([0, 0, 0, 0])]
         ),
         // RFC 9293 §3.1: SYN is 2, RST 4 and ACK 16.
-        ("tcp flags & (syn | rst) == syn", tcpFlags(0x06) + [.compare([0x02])]),
-        ("tcp flags & (syn | rst) != 0", tcpFlags(0x06) + [.compare([0], NFT_CMP_NEQ)]),
-        ("tcp flags & (syn | ack) == syn | ack", tcpFlags(0x12) + [.compare([0x12])]),
-        ("tcp flags & (syn | ack) == syn", tcpFlags(0x12) + [.compare([0x02])]),
-        ("tcp option maxseg size set rt mtu", [.routeSegmentSize, .toNetworkOrder, .storeSegmentSize]),
+        Phrase("tcp flags & (syn | rst) == syn", transport: IPPROTO_TCP, tcpFlags(0x06) + [.compare([0x02])]),
+        Phrase("tcp flags & (syn | rst) != 0", transport: IPPROTO_TCP, tcpFlags(0x06) + [.compare([0], NFT_CMP_NEQ)]),
+        Phrase("tcp flags & (syn | ack) == syn | ack", transport: IPPROTO_TCP, tcpFlags(0x12) + [.compare([0x12])]),
+        Phrase("tcp flags & (syn | ack) == syn", transport: IPPROTO_TCP, tcpFlags(0x12) + [.compare([0x02])]),
+        Phrase("tcp option maxseg size set rt mtu", [.routeSegmentSize, .toNetworkOrder, .storeSegmentSize]),
         // RFC 792.
-        ("icmp type echo-reply", hasType(0, in: IPPROTO_ICMP)),
-        ("icmp type redirect", hasType(5, in: IPPROTO_ICMP)),
-        ("icmp type echo-request", hasType(8, in: IPPROTO_ICMP)),
+        Phrase("icmp type echo-reply", hasType(0, in: IPPROTO_ICMP)),
+        Phrase("icmp type redirect", hasType(5, in: IPPROTO_ICMP)),
+        Phrase("icmp type echo-request", hasType(8, in: IPPROTO_ICMP)),
         // RFC 4443 §3.2, RFC 4861 §4.3 to §4.5.
-        ("icmpv6 type packet-too-big", hasType(2, in: IPPROTO_ICMPV6)),
-        ("icmpv6 type nd-neighbor-solicit", hasType(135, in: IPPROTO_ICMPV6)),
-        ("icmpv6 type nd-neighbor-advert", hasType(136, in: IPPROTO_ICMPV6)),
-        ("icmpv6 type nd-redirect", hasType(137, in: IPPROTO_ICMPV6)),
+        Phrase("icmpv6 type packet-too-big", hasType(2, in: IPPROTO_ICMPV6)),
+        Phrase("icmpv6 type nd-neighbor-solicit", hasType(135, in: IPPROTO_ICMPV6)),
+        Phrase("icmpv6 type nd-neighbor-advert", hasType(136, in: IPPROTO_ICMPV6)),
+        Phrase("icmpv6 type nd-redirect", hasType(137, in: IPPROTO_ICMPV6)),
     ]
 
     private static func hasAny(of bits: UInt32) -> [RuleExpression] {
@@ -110,8 +123,7 @@ struct RuleTranslator {
     private mutating func translateStatement() throws {
         for phrase in Self.phrases where skip(phrase.text) {
             expressions += phrase.expressions
-            if phrase.text.hasPrefix("tcp flags") { transport = Int(IPPROTO_TCP) }
-            if phrase.text == "ip protocol 17" { transport = Int(IPPROTO_UDP) }
+            transport = phrase.transport ?? transport
             return
         }
         let word = try nextWord()

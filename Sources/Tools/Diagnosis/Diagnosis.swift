@@ -70,7 +70,7 @@ package enum Diagnosis {
 extension Facts {
     /// Without the paths to silent machines in whose place a refused one knocks. No firewall is to blame for them.
     fileprivate var withoutWaitingMachines: Facts {
-        let waiting = status?.access?.waiting ?? []
+        let waiting = daemon.status?.access?.waiting ?? []
         var facts = self
         facts.paths.removeAll { path in
             !path.isLive
@@ -93,19 +93,19 @@ extension Facts {
 
     /// The survey's facts, with what doctor knows of the cluster and what its own packets have shown.
     private var judged: MachineFacts {
-        var facts = machine
-        facts.status = status
+        var facts = kernel.machine
+        facts.status = daemon.status
         facts.ownAddresses = [ownAddress].compactMap(\.self)
-        facts.ownSubnet = ownSubnet
-        facts.peerSubnets = leases.filter { !$0.isSelf }.map(\.subnet)
-        facts.closedNetworks = closedNetworks
+        facts.ownSubnet = plan.ownSubnet
+        facts.peerSubnets = daemon.leases.filter { !$0.isSelf }.map(\.subnet)
+        facts.closedNetworks = workloads.closedNetworks
         facts.dnsmasqProblem = names?.dnsmasqProblem
         facts.deadWatchers = names?.deadWatchers ?? []
         if let (name, failure) = names?.unresolved {
             if failure == .unanswered { facts.unansweredName = name }
             if failure == .noRoute { facts.unaskedName = name }
         }
-        guard let guests = status?.guests else { return facts }
+        guard let guests = daemon.status?.guests else { return facts }
         facts.guestAddresses = guests.devices.compactMap(\.address) + guests.clients.map(\.address)
         for (index, device) in guests.devices.enumerated() {
             facts.status?.guests?.devices[index].state = reach(of: device)
@@ -115,16 +115,18 @@ extension Facts {
 
     /// doctor has just asked the device, so its result replaces feltd's.
     private func reach(of device: DeviceInfo) -> DeviceReach {
-        switch devices[device.name] {
+        switch workloads.devices[device.name] {
         case .moved: .moved
         case .silent: .silent
-        default: unforwardedLANs.contains(device.currentInterface) ? .unforwarded : .unknown
+        default: workloads.unforwardedLANs.contains(device.currentInterface) ? .unforwarded : .unknown
         }
     }
 }
 
 /// The input of the checks. What could not be found out is nil or empty, and listed in `unknown`.
-package struct Facts: Sendable {
+///
+/// Most facts are stored by subject. A check need not know which: `facts.status` is `facts.daemon.status`.
+@dynamicMemberLookup package struct Facts: Sendable {
     struct Device {
         var name: String
         var mtu: UInt32
@@ -188,146 +190,58 @@ package struct Facts: Sendable {
         var seconds: Double = 0
     }
 
-    /// What `MachineSurvey` has read. Checks judge it through `evidence(of:)`.
-    var machine = MachineFacts()
+    var daemon = Daemon()
+    var plan = Plan()
+    var database = Database()
+    var kernel = Kernel()
+    var programs = Programs()
+    var peers = Peers()
+    var workloads = Workloads()
+    var firewall = Firewall()
+
     /// Seconds since 1970.
     var wallClock: Int64 = 1 << 31
-    var isRunning = true
-    /// Why the daemon did not answer.
-    var daemonProblem: String?
-    /// Whether the daemon has a socket, and did not answer in time.
-    var isHung = false
-    /// Whether feltd is stopped, and its state belongs to no cluster.
-    var hasNeverJoined = false
-    /// Whether feltd answers only that it is starting.
-    var isStarting = false
     /// The problems that feltd has reported both before and after the checks.
     var reported: [Problem] = []
     var shell = OperatorShell()
     var instance: Instance { shell.instance }
     /// The misleading lines of /etc/default/feltd.
     var environmentProblems: [ServiceEnvironment.Problem] = []
-    var status: StatusInfo?
-    /// The nodeID of a managed cluster's admin.
-    var adminID: NodeIdentifier?
     var names: NameFacts?
-    var packages = PackageManager.unknown
-    /// The programs that this node uses, as far as they name a version.
-    var versions: [Requirement: ProgramVersion] = [:]
-    var cni: [CNIFacts] = []
     /// The increase of the daemon's counters while doctor ran.
     var counted: [String: UInt64] = [:]
-    var network: IPv4Block?
-    var ownSubnet: IPv4Block?
-    var ipv6: IPv6Facts?
-    var hasAllowRules = false
-    /// Whether another program has any firewall rules.
-    var hasFirewall = false
-    /// Says what happens to a container's packet to the Internet, unless it leaves as usual.
-    var wayOut: String?
     /// What is weaker than planned on this machine, or stops some of its traffic, and is no fault.
     package var weaknesses: [String] {
-        let notes = status?.dataplane.notes ?? []
+        let notes = daemon.status?.dataplane.notes ?? []
         return notes.filter { $0.subject == .filter }.map { "the filter \($0.message)" }
             + notes.filter { $0.subject == .publicIP }.map { "--public-ip: \($0.message)" }
             + notes.filter { $0.subject == .iptables }.map(\.message)
-            + [portList?.note(self), wayOut].compactMap(\.self) + MachineChecks.checksumNotes(self)
+            + [firewall.portList?.note(self), firewall.wayOut].compactMap(\.self) + MachineChecks.checksumNotes(self)
     }
 
-    var backend: BackendName?
-    var carriesPackets: Bool { backend.flatMap { BackendKind(named: $0.rawValue) }?.carriesPackets != false }
-    /// The UDP port of this node's WireGuard device.
-    var wireGuardPort: UInt16?
-    /// The tunnels as they should be.
-    var tunnels: [DataplaneInfo.Tunnel] = []
-    /// Their devices as they are.
-    var devicesFound: [Device] = []
-    var underlay: Device?
-    var underlayIsBridge = false
-    /// Whether the underlay is switched off, or has no carrier.
-    var underlayIsDown = false
-    /// The underlay's address as it should be.
-    var underlayAddress: AnyIPAddress?
-    var underlayPrefixLength: Int?
-    /// The address of --public-ip, if it is literal and belongs to a router.
-    var forwardedAddress: AnyIPAddress?
-    var leases: [LeaseInfo] = []
-    var members: [MemberInfo] = []
-    var machines: [Machine] = []
-    var site = Site()
     /// The machine of --from. Its doctor has sent the operator here.
     var suspect: AnyIPAddress?
-    /// How many feltd run on this machine: several in a test lab.
-    var daemonsHere = 1
-    var addresses: [Foreign] = []
-    /// The single addresses on Felt's VXLAN device.
-    var tunnelAddresses: [Foreign] = []
-    /// The network that a flannel has written into feltd's subnet file, and the file in which feltd has recorded that.
-    var flannelLease: (network: IPv4Block, record: String)?
-    var pools: [AddressPool] = []
-    var paths: [PingResults] = []
-    /// The results of probing the public addresses among `silentSeeds`.
-    var seedPaths: [PingResults] = []
     /// Kernel entries that are not as they should be.
     var differences: [RouteRow] = []
-    /// Whether some packets to peers bypass the tunnel.
-    var usesPlainRoutes = false
-    /// The containers of this machine that belong to the cluster, from inside.
-    var containers: [ContainerFacts] = []
-    /// This machine's devices, by name.
-    var devices: [String: DeviceState] = [:]
-    /// The rule of another firewall that drops test packets to a device, by the name of the device.
-    var deviceObstacles: [String: DeviceTest.Obstacle] = [:]
-    /// The interfaces of devices that do not forward, although ip_forward is on.
-    var unforwardedLANs: [String] = []
-    /// All running containers, as Docker describes them.
-    var dockerContainers: [RuntimeContainer] = []
-    /// The parts of this machine's subnets that are no part of the cluster: Docker's internal networks.
-    var closedNetworks: [AnyIPBlock] = []
-    /// Whether /etc/resolv.conf names a server.
-    var hasNameServer = true
-    /// The containers of this machine to which the kernel has no route.
-    var cutContainers: [IPv4Address] = []
-    /// The network of `leasectl network`, if its runtime no longer has it.
-    var missingNetwork: MadeNetwork?
-    /// Updates the Docker network that `leasectl network` made. Nil if there is none.
-    var dockerNetworkFix: Fix?
-    /// Bridges with ports that are down or have no address.
-    var idleBridges: [String] = []
-    /// The effective rp_filter of each device.
-    var reversePath: [String: Int] = [:]
-    /// The nodeIDs of the peers that have sent test packets, of which none arrived here.
-    var missingTestPackets: Set<NodeIdentifier> = []
-    /// The test packets that arrived here and were not forwarded.
-    var lost: Set<Traffic> = []
-    /// The kernel's routing rules besides its own three. Read if packets are lost.
-    var routingRules: [String] = []
-    /// The rules that drop test packets, gossip or VXLAN packets.
-    var drops: [FirewallDrop] = []
-    /// The rules that drop test packets by the owner's choice. They are not among `drops`.
-    var portList: PortList?
-    /// The rules that drop the containers' queries for Felt's names.
-    var queryDrops: [FirewallDrop] = []
-    /// Another VXLAN device with the VNI and the port of Felt's.
-    var rivalTunnel: String?
-    var managers = Managers()
-    var store = Store()
     package internal(set) var dropped: [DroppedPackets] = []
     package internal(set) var unknown: [Unknown] = []
     package internal(set) var warnings: [Warning] = []
 
-    private var ownPlace: Endpoint? { members.first { $0.nodeID == status?.nodeID }?.address }
+    /// Whether feltd has cut this machine off. Test packets would then blame firewalls and routes.
+    var hasCutItselfOff: Bool { has(Detectors.unenforced) }
+
+    private var ownPlace: Endpoint? { daemon.members.first { $0.nodeID == daemon.status?.nodeID }?.address }
 
     /// The port at which this node receives gossip.
     var gossipPort: UInt16? { ownPlace?.port }
 
     /// The address at which peers reach this machine, for commands that run there.
-    var ownAddress: AnyIPAddress? { ownPlace?.address ?? underlayAddress }
+    var ownAddress: AnyIPAddress? { ownPlace?.address ?? plan.underlayAddress }
 
     /// The machines of --join, if this node has never heard another one.
     var silentSeeds: [HostPort] {
         // A machine among flannel's nodes is not alone, although it hears no feltd.
-        leases.count <= 1 ? evidence(of: Detectors.seedsSilent) : []
+        daemon.leases.count <= 1 ? evidence(of: Detectors.seedsSilent) : []
     }
 
     /// Packets for these addresses reach a guest instead of the container.
@@ -337,14 +251,11 @@ package struct Facts: Sendable {
 
     /// An address of the subnet that a container is unlikely to have, and no guest has.
     var spareAddress: IPv4Address? {
-        (status?.guests?.block?.base ?? ownSubnet?.last)?.advanced(by: .max)
+        (daemon.status?.guests?.block?.base ?? plan.ownSubnet?.last)?.advanced(by: .max)
     }
 
     /// The prefix length of the nodes' subnets.
-    var subnetLength: Int { ownSubnet?.prefixLength ?? leases.first?.subnet.prefixLength ?? 24 }
-
-    /// The name of the VXLAN device, even if it does not exist.
-    var deviceName: String { tunnels.compactMap(\.device).first ?? "flannel.1" }
+    var subnetLength: Int { plan.ownSubnet?.prefixLength ?? daemon.leases.first?.subnet.prefixLength ?? 24 }
 }
 
 /// A block from which a container runtime assigns addresses.

@@ -379,14 +379,14 @@ extension Traffic {
 
 extension Facts {
     /// A rule for the whole IPv6 network would also open Docker's internal networks in it.
-    var mayOpenIPv6: Bool { ipv6 != nil && !closedNetworks.contains { $0.family == .v6 } }
+    var mayOpenIPv6: Bool { kernel.ipv6 != nil && !workloads.closedNetworks.contains { $0.family == .v6 } }
 
     /// The blocks that a rule for this machine's containers may name. The rule runs before Docker isolates its
     /// internal networks, so it must leave these networks out.
     fileprivate func openNetworks(within network: String) -> [String] {
-        guard let ownSubnet, !closedNetworks.isEmpty else { return [network] }
-        let open = Set(addresses.map(\.block)).filter { block in
-            ownSubnet.contains(block) && !closedNetworks.contains { $0.overlaps(AnyIPBlock(block)) }
+        guard let ownSubnet = plan.ownSubnet, !workloads.closedNetworks.isEmpty else { return [network] }
+        let open = Set(kernel.addresses.map(\.block)).filter { block in
+            ownSubnet.contains(block) && !workloads.closedNetworks.contains { $0.overlaps(AnyIPBlock(block)) }
         }
         return open.isEmpty ? ["\(ownSubnet.base)"] : open.map { AnyIPBlock($0) }.sorted().map(\.description)
     }

@@ -99,5 +99,5 @@ struct PathAdvice {
 
 extension Facts {
     /// Whether the kernel could name the rules that drop packets.
-    var isTraced: Bool { isRunning && !unknown.contains { $0.what == Unknown.droppingRules } }
+    var isTraced: Bool { daemon.isRunning && !unknown.contains { $0.what == Unknown.droppingRules } }
 }

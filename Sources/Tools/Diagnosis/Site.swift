@@ -142,14 +142,14 @@ extension Facts {
     /// A member's own address. Nil if none is known to lead there.
     func host(of member: MemberInfo) -> AnyIPAddress? {
         guard let published = member.address?.address else { return nil }
-        let isSelf = member.nodeID == status?.nodeID
-        return isSelf ? published : site.address(of: member.nodeID, published: published, path: member.path)
+        let isSelf = member.nodeID == daemon.status?.nodeID
+        return isSelf ? published : peers.site.address(of: member.nodeID, published: published, path: member.path)
     }
 
     /// A peer and its address for ssh: feltd's choice, or an address at which the peer has just answered doctor.
     func login(to node: String, nodeID: NodeIdentifier) -> Fix.Peer {
-        let member = members.first { $0.nodeID == nodeID }
-        let host = member?.sshAddress ?? paths.first { $0.nodeID == nodeID }?.answeringHost
+        let member = daemon.members.first { $0.nodeID == nodeID }
+        let host = member?.sshAddress ?? peers.paths.first { $0.nodeID == nodeID }?.answeringHost
         return Fix.Peer(node: node, host: host?.description, instance: member?.instance)
     }
 
@@ -159,20 +159,22 @@ extension Facts {
     /// not come from this machine's private address, so its address in the cluster names it.
     func doctorCommand(at host: AnyIPAddress?) -> Wording {
         let isPrivate = ownAddress?.isPrivate == true
-        let isBeyondRouter = host.map { !site.isOnLink($0) && (site.isBehindNAT || !$0.isPrivate) } ?? true
+        let isBeyondRouter = host.map { !peers.site.isOnLink($0) && (peers.site.isBehindNAT || !$0.isPrivate) } ?? true
         guard isPrivate, isBeyondRouter else {
             return "\(.leasectl) doctor --from \(ownAddress?.description ?? "ADDRESS")"
         }
-        let inCluster = members.count > 1 ? members.first { $0.nodeID == status?.nodeID }?.machineAddress : nil
+        let inCluster =
+            daemon.members.count > 1 ? daemon.members.first { $0.nodeID == daemon.status?.nodeID }?.machineAddress : nil
         guard let inCluster else { return "\(.leasectl) doctor" }
         return "\(.leasectl) doctor --from \(inCluster)"
     }
 
     /// The address from which the packets of the machine of --from arrive here.
     var suspectAddress: AnyIPAddress? {
-        guard let address = suspect?.v4, let member = members.first(where: { $0.machineAddress == address }) else {
+        guard let address = suspect?.v4, let member = daemon.members.first(where: { $0.machineAddress == address })
+        else {
             return suspect
         }
-        return paths.first { $0.nodeID == member.nodeID }?.address
+        return peers.paths.first { $0.nodeID == member.nodeID }?.address
     }
 }

@@ -15,7 +15,8 @@ extension Facts {
     /// Asks all machines for their reports, and keeps the problems that the findings do not explain.
     package mutating func addWarnings(besides findings: [Finding], survey: () throws -> Fleet) {
         // In each of these cases, a finding or an entry of `unknown` says why the machines are not asked.
-        guard isRunning, DaemonChecks.outside(self) == nil, !members.contains(where: { $0.path?.spared == true })
+        guard daemon.isRunning, DaemonChecks.outside(self) == nil,
+            !daemon.members.contains(where: { $0.path?.spared == true })
         else { return }
         do {
             let fleet = try survey()
@@ -24,7 +25,7 @@ extension Facts {
             let rows = fleet.members.filter { row in
                 guard row.has(.down) || row.has(.unanswered) else { return true }
                 // doctor has probed a peer that is down, and one finding may explain the silence of many.
-                let isExamined = row.has(.down) && !findings.isEmpty && paths.contains { $0.nodeID == row.nodeID }
+                let isExamined = row.has(.down) && !findings.isEmpty && peers.paths.contains { $0.nodeID == row.nodeID }
                 return !isCutOff && !isExamined
             }
             warnings = rows.flatMap { warnings(of: $0, besides: findings) }

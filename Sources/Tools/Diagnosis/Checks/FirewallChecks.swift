@@ -35,7 +35,7 @@ enum FirewallChecks {
             isTraced ? "no rule of iptables or of an nftables chain for ip drops them" : "nft cannot trace them"
         let search: Fix =
             isTraced
-            ? .run("nft list ruleset; tc filter show dev \(facts.deviceName.asShellWord) ingress")
+            ? .run("nft list ruleset; tc filter show dev \(facts.plan.deviceName.asShellWord) ingress")
             : facts.packages.install(.nft).noting("or upgrade it; then doctor can name the rule")
         return [Traffic.toContainers, .fromContainers].filter(unexplained.contains).map { traffic in
             let isComing = traffic == .toContainers

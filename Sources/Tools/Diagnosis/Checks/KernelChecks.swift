@@ -6,7 +6,7 @@ internal import Inspection
 enum KernelChecks {
     static func forwarding(_ facts: Facts) -> Finding? {
         // With --forward-containers, feltd turns it on at its start.
-        guard facts.carriesPackets, facts.isRunning else { return nil }
+        guard facts.plan.carriesPackets, facts.isRunning else { return nil }
         // The data plane's note may be older than the setting that doctor has read.
         guard facts.has(Detectors.forwarding), facts.machine.forwards == false else { return nil }
         return Finding(
@@ -18,7 +18,9 @@ enum KernelChecks {
 
     /// An interface may be closed on purpose, so it counts only if packets are lost.
     static func interfaces(_ facts: Facts) -> [Finding] {
-        guard facts.carriesPackets, !facts.lost.isEmpty || facts.wouldReport(Detectors.forwarding) else { return [] }
+        guard facts.plan.carriesPackets, !facts.lost.isEmpty || facts.wouldReport(Detectors.forwarding) else {
+            return []
+        }
         let interfaces = facts.evidence(of: Detectors.forwarding).filter { $0 != Detectors.allInterfaces }
         return interfaces.map { interface -> Finding in
             let setting = "net/ipv4/conf/\(interface)/forwarding".asShellWord
@@ -53,7 +55,7 @@ enum KernelChecks {
         let mayDiffer = facts.usesPlainRoutes && !isAgreed || facts.paths.contains(where: \.bypassesTunnel)
         let uplinks = Set(facts.addresses.filter { facts.network?.contains($0.block) != true }.map(\.device))
         let hasSeveral = uplinks.subtracting(["lo"]).count > 1
-        guard facts.carriesPackets, mayDiffer || hasSeveral && facts.paths.contains(where: \.lacksTunnel) else {
+        guard facts.plan.carriesPackets, mayDiffer || hasSeveral && facts.paths.contains(where: \.lacksTunnel) else {
             return []
         }
         return facts.reversePath.filter { $0.value == 1 }.keys.sorted().map { device in
@@ -135,7 +137,7 @@ enum BridgeChecks {
 
     /// Containers whose bridge is gone or lacks its IPv6 address, or whose route is missing or leads to another bridge.
     static func unrouted(_ facts: Facts) -> [Finding] {
-        guard facts.cutContainers.isEmpty, facts.carriesPackets else { return [] }
+        guard facts.cutContainers.isEmpty, facts.plan.carriesPackets else { return [] }
         return facts.evidence(of: Detectors.containersCut).map { cut in
             switch cut {
             case .unrouted(let device, let addresses): finding(unrouted: addresses, on: device, facts)
@@ -228,7 +230,7 @@ enum ManagerChecks {
     }
 
     static func networkdRoutes(_ facts: Facts) -> Finding? {
-        guard facts.carriesPackets, let source = facts.managers.networkdRoutes else { return nil }
+        guard facts.plan.carriesPackets, let source = facts.managers.networkdRoutes else { return nil }
         return Finding(
             .networkdRoutes, what: "systemd-networkd removes routes that other programs added (\(source))",
             why:

@@ -91,5 +91,5 @@ extension Facts {
     package var sharedNames: [String] { evidence(of: Detectors.namesServiceShared).map(\.words) }
 
     /// doctor's notes on the machines whose DNS name is not the one that lists show.
-    package var dnsNotes: [String] { members.compactMap(\.dnsNote) }
+    package var dnsNotes: [String] { daemon.members.compactMap(\.dnsNote) }
 }

@@ -297,10 +297,10 @@ enum MachineChecks {
         guard !wrong.isEmpty, facts.reported.contains(.checksumErrors) else { return nil }
         // udev applies only the first .link file that matches a device, so the setting has to extend Felt's.
         let folder = "/etc/systemd/network/10-felt.link.d"
-        let now = "ethtool -K \(facts.deviceName.asShellWord) tx-checksum-ip-generic off"
+        let now = "ethtool -K \(facts.plan.deviceName.asShellWord) tx-checksum-ip-generic off"
         let lasting = "printf '[Link]\\nTransmitChecksumOffload=no\\n' >\(folder)/checksums.conf"
         return Finding(
-            .checksumErrors, subject: facts.deviceName,
+            .checksumErrors, subject: facts.plan.deviceName,
             what: "\(wrong.joined(separator: " and ")) came with wrong checksums",
             why: "A peer's network card does not finish checksums inside VXLAN: ping works, connections hang.",
             fix: .run(

@@ -77,12 +77,12 @@ extension PingResults {
 extension Facts {
     /// Whether a firewall of this machine drops gossip from or to the peer.
     fileprivate func dropsGossip(of path: PingResults) -> Bool {
-        drops.contains { $0.traffic == .gossip && $0.machine == path.address }
+        firewall.drops.contains { $0.traffic == .gossip && $0.machine == path.address }
     }
 
     /// Whether gossip arrives from any machine beyond this LAN.
     fileprivate var hearsBeyondLAN: Bool {
-        paths.contains { $0.isLive && $0.isBeyondLAN } || members.contains { $0.path?.cause == .nat }
+        peers.paths.contains { $0.isLive && $0.isBeyondLAN } || daemon.members.contains { $0.path?.cause == .nat }
     }
 }
 

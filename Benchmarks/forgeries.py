@@ -7,11 +7,12 @@ import json
 import select
 import signal
 import socket
-import struct
 import sys
 from contextlib import ExitStack
+from ipaddress import ip_address
 from typing import NamedTuple
 
+from feltlab import wire
 from feltlab.namespaces import inside, ip
 from feltlab.network import GATEWAY
 from packets import Setup, build
@@ -58,11 +59,8 @@ DATAGRAMS = {
 
 def packet(datagram: Datagram) -> bytes:
     """IPv4 and UDP (RFC 791, RFC 768), with the title as their data."""
-    data = datagram.title.encode()
-    addresses = socket.inet_aton(datagram.source) + socket.inet_aton(datagram.destination)
-    header = struct.pack("!BxH4xBB2x8s", 0x45, 28 + len(data), 64, socket.IPPROTO_UDP, addresses)
-    checksum = -sum(struct.unpack("!10H", header)) % 0xFFFF
-    return header[:10] + checksum.to_bytes(2) + addresses + struct.pack("!HHH2x", 7001, PORT, 8 + len(data)) + data
+    body = wire.udp((7001, PORT), datagram.title.encode())
+    return wire.encode(wire.Packet(ip_address(datagram.source), ip_address(datagram.destination), wire.UDP, body))
 
 
 def send(pair: Pair, datagram: Datagram) -> None:
@@ -72,10 +70,10 @@ def send(pair: Pair, datagram: Datagram) -> None:
                 raw.sendto(packet(datagram), (datagram.destination, 0))
             return
         device = json.loads(pair.run(2, "ip -json link show flannel.1"))[0]
-        # VNI 1 (RFC 7348 §5), and Ethernet.
-        headers = bytes.fromhex(f"08000000 00000100 {device['address'].replace(':', '')} 020000000099 0800")
+        header = bytes.fromhex("08000000 00000100")  # VNI 1 (RFC 7348 §5).
+        frame = wire.frame(device["address"], wire.ETHERTYPES[4], packet(datagram))
         with socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as udp:
-            udp.sendto(headers + packet(datagram), (pair.network.address(2), 8472))
+            udp.sendto(header + frame, (pair.network.address(2), wire.VXLAN_PORT))
 
 
 def received(setup: Setup) -> list[bool]:

@@ -8,11 +8,11 @@ from dataclasses import dataclass, replace
 from ipaddress import ip_address, ip_network
 from random import Random
 
-import wire
+from feltlab import wire
+from feltlab.wire import ACK, ETHERTYPES, FIN, ICMP, ICMPV6, RST, SYN, TCP, UDP, VXLAN_PORT, Address, Packet
 from lab import ADDRESSES, CLASSES, NEIGHBOUR_MAC, OWN_MAC
 from setups import CONTAINERS, SECOND
 from taps import LIKE_WIREGUARD, OTHER_PROTOCOLS, Sight, Taps, tracking
-from wire import ACK, ETHERTYPES, FIN, ICMP, ICMPV6, RST, SYN, TCP, UDP, VXLAN_PORT, Address, Packet
 
 NETWORKS = [ip_network("10.244.0.0/16"), ip_network("fd00::/48")]
 SUBNETS = [ip_network("10.244.1.0/24"), ip_network("fd00:0:0:1::/64")]

@@ -7,11 +7,11 @@ from contextlib import ExitStack
 from dataclasses import dataclass
 from ipaddress import ip_address
 
-import wire
+from feltlab import wire
 from feltlab.namespaces import inside
+from feltlab.wire import ETHERTYPES, ICMP, ICMPV6, IGMP, TCP, UDP, VXLAN_PORT, Packet
 from lab import Lab
 from setups import VXLAN, WIREGUARD
-from wire import ETHERTYPES, ICMP, ICMPV6, IGMP, TCP, UDP, VXLAN_PORT, Packet
 
 ALL_ETHERTYPES = 3
 OTHER_PROTOCOLS = (47, 132, 253)

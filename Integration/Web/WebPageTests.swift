@@ -135,7 +135,7 @@ extension Integration {
                 ("10.244.37.5", "#trace .steps", "installs no route to shop4: its backend is host-gw"),
             ] {
                 let ask =
-                    "(() => { const form = document.querySelector('form'); form.elements.address.value = '\(address)'; "
+                    "(() => { const form = document.querySelector('form[action=trace]'); form.elements.address.value = '\(address)'; "
                     + "form.requestSubmit() })()"
                 _ = try browser.value(ask)
                 try await browser.waitUntil("document.querySelector('\(place)')?.textContent.includes('\(words)')")

@@ -23,13 +23,16 @@ enum MachineTable {
         let name = row.health.icon(isSelf: row.isSelf) + row.label.cut(75).html + (row.isAdmin ? aside("admin") : "")
         let subnets = row.lease.map { "\($0.subnet)" + ($0.ipv6Subnet.map { aside("\($0)") } ?? "") }
         let claim = row.lease.map { "\($0.leaseClass.words), held for \(shortAge($0.tenureSeconds))" }
-        let targets: [String] = [row.member?.dnsName, row.member?.machineAddress?.description].compactMap { $0 }
+        let targets: [String] = [
+            row.member?.dnsName.map { "<div class=\"name\">\(copyable($0))</div>" },
+            row.member?.machineAddress.map { "<div class=\"address\">\(copyable("\($0)"))</div>" },
+        ].compactMap { $0 }
         let cells: [String] = [
             cell("node", name, title: row.address),
             cell("state", row.health.rawValue + state(row)),
-            cell("domain", targets.isEmpty ? "-" : targets.map(copyable).joined(separator: " ")),
+            cell("domain", targets.isEmpty ? "-" : targets.joined(separator: " ")),
             path(row),
-            cell("encryption", row.encryptionWords, title: row.lease?.wireGuard.map(traffic)),
+            encryption(row),
             cell("paths", row.report?.paths == nil ? "-" : row.pathCountWords.html + age(row)),
             hasGroups ? cell("groups", row.groupWords.cut(200).html) : "",
             cell("release", row.release.map { version($0, among: versions) } ?? "-", title: row.release),
@@ -64,7 +67,16 @@ enum MachineTable {
         guard path.cause != .down else { return cell("path", "unknown", title: path.details) }
         guard path.kind != .missing else { return cell("path missing", "no path", title: path.details) }
         let roundTrip = row.roundTripMilliseconds.map { aside(milliseconds($0)) } ?? ""
-        return cell("path", path.words.cut(40).html + roundTrip, title: path.details)
+        // Behind NAT, this is the router's address. A relayed path's next hop is the relay, which is named already.
+        let address = [.lan, .direct].contains(path.kind) ? path.nextHop : nil
+        let place = address.map { " <small class=\"hop\">\(copyable("\($0)"))</small>" } ?? ""
+        return cell("path", path.words.cut(40).html + roundTrip + place, title: path.details)
+    }
+
+    /// Empty for a machine that is down, because its tunnel may be chosen only when it returns.
+    private static func encryption(_ row: MachineRow) -> String {
+        let isDown = row.health == .down || row.path?.cause == .down
+        return cell("encryption", isDown ? "-" : row.encryptionWords, title: row.lease?.wireGuard.map(traffic))
     }
 
     private static func traffic(_ peer: WireGuardPeerInfo) -> String {

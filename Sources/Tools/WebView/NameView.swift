@@ -88,7 +88,7 @@ enum NameView {
 
     static func card(search: String, table: String) -> String {
         """
-        <section class="card"><div class="bar"><h2>Containers</h2><form action="names" method="get" role="search">\
+        <section class="card full"><div class="bar"><h2>Containers</h2><form action="names" method="get" role="search">\
         <input id="search" name="search" type="search" aria-label="Search the names" maxlength="200" autocomplete="off" \
         placeholder="Name or address" value="\(search.cut(200).html)"></form></div>\
         <div id="names">\(table)</div></section>

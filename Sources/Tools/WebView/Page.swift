@@ -49,6 +49,7 @@ enum Page {
             <div id="summary">\(sections[.summary] ?? "")</div>\(part(.faults))<main>
             <section class="card full"><div class="bar"><h2>Machines</h2><input id="filter" type="search" \
             aria-label="Filter the machines" placeholder="Filter: name, state, group" hidden></div>\(part(.nodes))</section>
+            \(names)
             <section class="card full"><h2>Access</h2>\(part(.access))</section>
             <div class="column"><section class="card"><h2>Map</h2><p class="hint">The farther from this machine, the longer the round trip.\
             </p>\(part(.map))\(legend)</section>
@@ -59,7 +60,7 @@ enum Page {
             autocapitalize="none" placeholder="db:5432" maxlength="\(longestTarget)" \
             autocomplete="off" value="\((trace?.address.description ?? "").html)"><button>Trace\
             </button></form><div id="trace" aria-live="polite">\(trace?.answer ?? "")</div></section>
-            <section class="card"><h2>Events</h2><p class="hint">The newest first.</p>\(part(.events))</section>\(names)</div>
+            <section class="card"><h2>Events</h2><p class="hint">The newest first.</p>\(part(.events))</section></div>
             <section class="card full"><h2>Subnets</h2>\(part(.pool))\(poolLegend)</section>
             </main><footer>felt-web \(ControlProtocol.release) · <a href="metrics">metrics</a> · <a href="readyz">ready?</a> · \
             <a href="api/leases">leases</a> · <a href="api/members">members</a> · <a href="api/status">status</a> as JSON</footer>

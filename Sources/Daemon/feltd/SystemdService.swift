@@ -78,13 +78,17 @@ enum SystemdService {
 
     @discardableResult private static func run(_ command: String...) throws(StartFailure) -> String {
         let (end, output): (ChildProcess.End, String)
-        do { (end, output) = try ChildProcess.run(command, limit: .seconds(30)) } catch {
+        let limit = Duration.seconds(30)
+        do { (end, output) = try ChildProcess.run(command, limit: limit) } catch {
             throw StartFailure("\(command[0]) does not start: \(error.reason)")
         }
         let text = output.split(separator: "\n").last.map(String.init) ?? ""
-        guard end == .exited(status: 0) else {
-            throw StartFailure("`\(command.joined(separator: " "))` failed: \(text)")
+        if end == .exited(status: 0) { return text }
+        let name = "`\(command.joined(separator: " "))`"
+        let advice = "see `systemctl status \(unit)`, and try again"
+        if let interruption = end.interruption(after: limit) {
+            throw StartFailure("\(name) \(interruption); \(advice)")
         }
-        return text
+        throw StartFailure(text.isEmpty ? "\(name) failed without a message; \(advice)" : "\(name) failed: \(text)")
     }
 }

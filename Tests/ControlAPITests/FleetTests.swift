@@ -84,7 +84,7 @@ import Testing
                 let row = fleet(members, [silent]).rows[1]
                 #expect(row.problemWords.hasPrefix("unknown"), "\(row)")
                 #expect(row.health != .working)
-                #expect(silent.fails == (canReport && liveness.isLive == true))
+                #expect(silent.isOverdue == (canReport && liveness.isLive == true))
             }
         }
     }

@@ -77,6 +77,7 @@ struct FleetStatus {
     /// Nil for all machines.
     let node: String?
     var isStrict = false
+    var rules: [IgnoreRule] = []
 
     private static let maxFaults = 20
 
@@ -102,11 +103,20 @@ struct FleetStatus {
 
     func run() throws {
         let (fleet, reports, status) = try survey()
-        try options.print(reports, lines: reports, names: reports.map(\.node)) { text(fleet, status, isWide: $0) }
-        let lacking = isStrict ? fleet.shortcomings : []
-        if !lacking.isEmpty { Console.note("--strict: \(lacking.listed(8))") }
-        let ignoresRules = fleet.rows.contains { $0.report != nil && $0.has(.ignoresRules) }
-        if reports.contains(where: \.fails) || ignoresRules || !lacking.isEmpty { throw ExitCode(Status.unhealthy) }
+        let ignored = IgnoreList(rules, in: fleet)
+        ignored.notes.forEach(Console.note)
+        let faults = fleet.machineFaults
+        let byMachine = Dictionary(grouping: faults) { $0.nodeIDs[0] }
+        let values = reports.map { ignored.annotated($0, faults: byMachine[$0.nodeID] ?? []) }
+        try options.print(values, lines: values, names: reports.map(\.node)) {
+            text(fleet, status, ignored, isWide: $0)
+        }
+        let counted = faults.filter { !ignored.covers($0) }
+        if isStrict, !faults.isEmpty {
+            let phrases = (counted + faults.filter(ignored.covers)).map { $0.sentence + ignored.mark(for: [$0]) }
+            Console.note("--strict: \(phrases.listed(8))")
+        }
+        if counted.contains(where: { $0.fails || isStrict }) { throw ExitCode(Status.unhealthy) }
     }
 
     /// The machine's own name, if the operator has given its name in the DNS.
@@ -127,7 +137,8 @@ struct FleetStatus {
         }
     }
 
-    private func text(_ fleet: Fleet, _ status: StatusInfo, isWide: Bool) -> String {
+    private func text(_ fleet: Fleet, _ status: StatusInfo, _ ignored: IgnoreList, isWide: Bool) -> String {
+        let all = rules.isEmpty ? [] : fleet.machineFaults
         let rows = fleet.rows.filter { $0.report != nil }.sorted { ($0.node, $0.nodeID) < ($1.node, $1.nodeID) }
         var columns: [MachineColumn] = [
             MachineColumn(.init("NODE", longest: isWide ? nil : 35), \.label), .state, .release,
@@ -141,16 +152,16 @@ struct FleetStatus {
             ]
             columns += MachineColumn.groups(of: rows)
         }
-        columns.append(.problems)
+        columns.append(MachineColumn(MachineColumn.problems.column) { problemWords(of: $0, among: all, ignored) })
         if rows.contains(where: { $0.reportAgeWords != nil }) {
             columns.append(MachineColumn("REPORTED") { $0.reportAgeWords ?? ($0.lacksReport ? "-" : "now") })
         }
         var parts = [options.text(Table(rows, columns))]
         guard !options.noHeaders else { return parts[0] }
         if node != nil, let report = rows.first?.report {
-            parts += [paths(of: report), text(fleet.faults(of: report.nodeID))]
+            parts += [paths(of: report), text(fleet.faults(of: report.nodeID), among: all, ignored)]
         } else {
-            parts.append(text(fleet.faults))
+            parts.append(text(fleet.faults, among: all, ignored))
         }
         if node == nil, let waiting = status.access?.waiting {
             let count = status.access?.waitingCount ?? waiting.count
@@ -158,6 +169,16 @@ struct FleetStatus {
             parts.append("\(count) refused \(machines) for approval; see `leasectl access`\n")
         }
         return parts.filter { !$0.isEmpty }.joined(separator: "\n")
+    }
+
+    private func problemWords(of row: MachineRow, among all: [MachineFault], _ ignored: IgnoreList) -> String {
+        let own = all.filter { $0.machines.contains { $0.nodeID == row.nodeID } }
+        if own.allSatisfy(ignored.covers) { return row.problemWords + ignored.mark(for: own) }
+        var marked = row
+        for (index, problem) in row.problems.enumerated() {
+            marked.problems[index].words += ignored.mark(for: own.filter { $0.code == problem.id.code })
+        }
+        return marked.problemWords
     }
 
     /// The paths of one machine that are not plain and working.
@@ -173,10 +194,10 @@ struct FleetStatus {
         return options.text(table) + (omitted > 0 ? "… and \(omitted) more\n" : "")
     }
 
-    private func text(_ faults: [FleetFault]) -> String {
+    private func text(_ faults: [FleetFault], among all: [MachineFault], _ ignored: IgnoreList) -> String {
         var lines: [String] = []
         for fault in faults.prefix(Self.maxFaults) {
-            lines.append("\(fault.subject): \(fault.message)")
+            lines.append("\(fault.subject): \(fault.message)" + ignored.mark(for: all.filter(fault.includes)))
             if let fix = fault.cure { lines.append("  do: \(fix.text(for: options.shell))") }
         }
         if faults.count > Self.maxFaults { lines.append("… and \(faults.count - Self.maxFaults) more faults") }

@@ -211,7 +211,7 @@ struct ShowStatus: ParsableCommand {
             Exits 5 if a fault in Felt or on the machine stops traffic, including DNS, LAN devices and VPN clients. \
             With --all or a machine's name, it exits 5 if a machine that it asks has such a fault, or is running but \
             does not answer. A machine that is off counts only with --strict. A machine whose version is too old to \
-            report never counts.
+            report never counts. What --ignore names is still shown, but does not count; -o json lists the codes.
 
             Machines test their paths in turn. A new fault shows within a minute among a few machines, after four \
             minutes among 64, and after 15 on an unused path through NAT. A firewall between a machine and its own \
@@ -227,6 +227,8 @@ struct ShowStatus: ParsableCommand {
     var all = false
     @Flag(help: "With --all: also exit 5 if a machine is down or stopped, or has a warning.")
     var strict = false
+    @Option(help: IgnoreRule.help)
+    var ignore: [String] = []
     @Argument(
         help: ArgumentHelp("Ask this machine: its name or nodeID.", valueName: "node"), completion: Completion.nodes)
     var node: String?
@@ -237,23 +239,25 @@ struct ShowStatus: ParsableCommand {
     }
 
     func run() throws {
-        if all || node != nil { return try FleetStatus(options: options, node: node, isStrict: strict).run() }
+        let rules = try ignore.map(IgnoreRule.init(parsing:))
+        if all || node != nil {
+            return try FleetStatus(options: options, node: node, isStrict: strict, rules: rules).run()
+        }
         let status = try options.connect().call(ControlMethods.status)
-        try options.print(status, names: [status.node]) { isWide in
-            let verdict = StatusVerdict(status: status, absences: absences(status), shell: options.shell)
-            return verdict.text + "\n" + options.text(StatusDetails(status: status, isWide: isWide).table)
+        let fleet = rules.isEmpty ? absentMembers(status) : options.fleet(stored: nil)
+        let ignored = IgnoreList(rules, in: fleet)
+        ignored.notes.forEach(Console.note)
+        let verdict = StatusVerdict(status: status, fleet: fleet, ignored: ignored, shell: options.shell)
+        try options.print(ignored.annotated(status, faults: status.machineFaults), names: [status.node]) { isWide in
+            verdict.text + "\n" + options.text(StatusDetails(status: status, isWide: isWide).table)
         }
-        if status.ownProblems.contains(where: \.failsStatus) || !status.dataplane.inSync {
-            throw ExitCode(Status.unhealthy)
-        }
+        if verdict.fails { throw ExitCode(Status.unhealthy) }
     }
 
-    /// The machines that do not answer, in the words of `status --all`.
-    private func absences(_ status: StatusInfo) -> [FleetFault] {
-        guard status.peers.unreachable > 0, let members = try? options.connect().call(ControlMethods.members) else {
-            return []
-        }
-        return Fleet(status: status, leases: [], members: members).faults.filter { $0.id == .down }
+    /// Asks for the members only if one of them does not answer.
+    private func absentMembers(_ status: StatusInfo) -> Fleet {
+        let members = status.peers.unreachable > 0 ? try? options.connect().call(ControlMethods.members) : nil
+        return Fleet(status: status, leases: [], members: members ?? [])
     }
 }
 

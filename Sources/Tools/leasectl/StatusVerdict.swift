@@ -8,14 +8,34 @@ struct StatusVerdict {
         var fails: Bool
         var details: [String] = []
         var fix: Fix?
+
+        func ignored(if isIgnored: Bool) -> Entry {
+            isIgnored ? Entry(text: text + " (ignored)", fails: false, details: details, fix: fix) : self
+        }
     }
 
     let status: StatusInfo
-    /// The other machines that do not answer.
-    let absences: [FleetFault]
+    let fleet: Fleet
+    let ignored: IgnoreList
     let shell: OperatorShell
 
     private static let maxPaths = 8
+
+    /// Whether `status` exits with 5.
+    var fails: Bool { isBehind || status.machineFaults.contains { $0.fails && !ignored.covers($0) } }
+
+    /// Whether the kernel lacks a change, and no ignored problem accounts for that.
+    private var isBehind: Bool {
+        let causes = status.ownProblems.filter((Problem.notReady.causes + Problem.dataplane.causes).contains)
+        return !status.dataplane.inSync && !(causes + [.notReady]).contains(where: isIgnored)
+    }
+
+    private func isIgnored(_ problem: Problem) -> Bool { ignored.covers(problem.code, on: [status.nodeID]) }
+
+    private func isIgnored(_ path: PathSummary.Entry) -> Bool {
+        let isExplained = Problem.noPath.follows(from: status.ownProblems.filter(isIgnored))
+        return isExplained || ignored.covers(Problem.noPath.code, on: [status.nodeID, path.nodeID ?? status.nodeID])
+    }
 
     var text: String {
         let entries = ownEntries + pathEntries + absenceEntries
@@ -31,7 +51,7 @@ struct StatusVerdict {
     private func headline(of entries: [Entry]) -> String {
         let name = status.node.shown
         if entries.contains(where: \.fails) { return Tone.bad.applied(to: "\(name) needs repair:") }
-        guard status.dataplane.inSync else {
+        guard !isBehind else {
             return Tone.doubtful.applied(to: "\(name) is updating its routes; ask again in a moment.")
         }
         let unproven = status.paths?[.unproven] ?? 0
@@ -45,6 +65,7 @@ struct StatusVerdict {
         // Each missing path is an entry of its own.
         status.ownProblems.filter { $0 != .noPath }.map {
             Entry(text: "It \($0.text).", fails: $0.failsStatus, details: details(of: $0), fix: fix(of: $0))
+                .ignored(if: isIgnored($0))
         }
     }
 
@@ -55,19 +76,24 @@ struct StatusVerdict {
         var entries = faults.prefix(Self.maxPaths).map { fault in
             Entry(
                 text: "No path to \(fault.node): \(fault.path.message ?? "the cause is unknown").", fails: true,
-                fix: isExplained ? nil : fault.path.anyFix ?? .doctor)
+                fix: isExplained ? nil : fault.path.anyFix ?? .doctor
+            ).ignored(if: isIgnored(fault))
         }
         if faults.count > Self.maxPaths {
             entries.append(
                 Entry(
                     text: "No path to \(faults.count - Self.maxPaths) more.", fails: true,
-                    fix: .run("\(.leasectl) list -o wide")))
+                    fix: .run("\(.leasectl) list -o wide")
+                ).ignored(if: faults.dropFirst(Self.maxPaths).allSatisfy(isIgnored)))
         }
         return entries
     }
 
     private var absenceEntries: [Entry] {
-        absences.map { Entry(text: "\($0.subject): \($0.message).", fails: false, fix: $0.cure) }
+        fleet.faults.filter { $0.id == .down }.map { absence in
+            let mark = ignored.mark(for: fleet.machineFaults.filter(absence.includes))
+            return Entry(text: "\(absence.subject): \(absence.message).\(mark)", fails: false, fix: absence.cure)
+        }
     }
 
     /// doctor, where it finds a more exact fix than the catalogue's.

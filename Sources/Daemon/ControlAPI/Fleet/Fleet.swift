@@ -8,6 +8,8 @@ package struct Fleet: Sendable {
     package private(set) var faults: [FleetFault] = []
     /// The listed machines whose records have expired or were forgotten, by name.
     package private(set) var forgotten: [AccessInfo.Machine] = []
+    /// The machines that are banned, or that the admin has removed.
+    package private(set) var removed: Set<NodeIdentifier> = []
 
     /// - Parameters:
     ///   - status: nil while feltd is down.
@@ -46,6 +48,8 @@ package struct Fleet: Sendable {
             rows[index].problems = problems
         }
         faults = missing.faults() + FleetFault.ownProblems(of: rows)
+        removed = Set(rows.filter { $0.liveness == .banned }.map(\.nodeID))
+        removed.formUnion(listed.values.filter { $0.state == .removed }.map(\.nodeID))
         let known = Set(rows.map(\.nodeID))
         forgotten = listed.values.filter { $0.state == .listed && !known.contains($0.nodeID) }.sorted {
             ($0.node, $0.nodeID) < ($1.node, $1.nodeID)
@@ -54,15 +58,6 @@ package struct Fleet: Sendable {
 
     /// The machines that are expected to work. Departed and banned machines are not.
     package var members: [MachineRow] { rows.filter { $0.liveness != .banned && !$0.has(.departed) } }
-
-    /// A phrase for each machine that is down or stopped, or has any problem. A machine that has left for good has none.
-    package var shortcomings: [String] {
-        let phrases = members.compactMap { row -> String? in
-            if row.health == .stopped { return "\(row.label) is stopped" }
-            return row.problems.first.map { "\(row.label) \($0.words)" }
-        }
-        return phrases + forgotten.map { "\($0.node) is listed, but not heard" }
-    }
 
     /// The faults of one machine, without the other machines that have the same.
     package func faults(of nodeID: NodeIdentifier) -> [FleetFault] {

@@ -34,7 +34,7 @@ package struct FleetFault: Hashable, Sendable {
         return (rows.count == 1 ? "has not answered" : "none of them has answered") + silence
     }
 
-    private static func fix(of problem: Problem, on row: MachineRow) -> Fix? {
+    package static func fix(of problem: Problem, on row: MachineRow) -> Fix? {
         // This machine's doctor finds out whether a silent one is off.
         if row.isSelf || problem == .down { return .doctor }
         if problem == .ignoresRules { return problem.fix }

@@ -57,10 +57,4 @@ package struct MachineReport: Codable, Hashable, Sendable {
 
     /// Whether the machine runs and could have answered, but has not.
     package var isOverdue: Bool { !answered && canReport && liveness.isLive == true }
-
-    /// Whether `leasectl status --all` exits with 5 because of this machine. One that has left the cluster counts as off.
-    package var fails: Bool {
-        guard let problems = ownProblems else { return isOverdue }
-        return problems.contains(where: \.failsStatus) && !problems.contains(.departed)
-    }
 }

@@ -1,0 +1,94 @@
+internal import Addressing
+import ArgumentParser
+internal import ControlAPI
+
+/// One value of --ignore: MACHINE, MACHINE:CODE or :CODE.
+struct IgnoreRule {
+    /// Nil for every machine.
+    let machine: String?
+    /// Nil for every problem.
+    let code: String?
+
+    static var help: ArgumentHelp {
+        ArgumentHelp("Ignore MACHINE, MACHINE:CODE or :CODE, such as shop3:down. Repeatable.", valueName: "what")
+    }
+
+    init(parsing text: String) throws {
+        let colon = text.lastIndex(of: ":")
+        let name = text[..<(colon ?? text.endIndex)].trimmed
+        machine = name.isEmpty ? nil : name
+        code = colon.map { text[$0...].dropFirst().trimmed.lowercased() }
+        func wrong(_ advice: String) -> ControlError { .init(.badRequest, "--ignore \(quoted(text)): \(advice)") }
+        guard !(code ?? name).isEmpty else { throw wrong("write MACHINE, MACHINE:CODE or :CODE") }
+        let shown = Problem.all.filter { if case .doctor = $0.source { false } else { true } }
+        guard let code, !shown.contains(where: { $0.code == code }) else { return }
+        // doctor has names of its own for some problems.
+        let distances = shown.flatMap { problem in
+            [problem.name, problem.findingID].map { ($0.difference(from: code.prefix(40)).count, problem.code) }
+        }
+        throw wrong("status has no code \(quoted(code)); did you mean `\(distances.min(by: <)?.1 ?? "")`?")
+    }
+}
+
+/// The rules of --ignore, applied to the machines of a cluster.
+struct IgnoreList {
+    private var rules: [(nodeIDs: [NodeIdentifier]?, code: String?)] = []
+    /// A line for each rule whose machine is unknown.
+    private(set) var notes: [String] = []
+
+    init(_ given: [IgnoreRule], in fleet: Fleet) {
+        for rule in given {
+            let nodeIDs = rule.machine.map { Self.machines(called: $0, in: fleet) }
+            rules.append((nodeIDs, rule.code))
+            guard let name = rule.machine, nodeIDs == [] else { continue }
+            let advice = Problem.all.contains { $0.code == name } ? "write :\(name)" : "it may have been removed"
+            notes.append("--ignore: no machine is called \(quoted(name)); \(advice)")
+        }
+    }
+
+    private static func machines(called name: String, in fleet: Fleet) -> [NodeIdentifier] {
+        if name == NodeChoice.own { return fleet.rows.filter(\.isSelf).map(\.nodeID) }
+        let all = fleet.rows.map { ($0.node, $0.nodeID) } + fleet.forgotten.map { ($0.node, $0.nodeID) }
+        let lowered = name.lowercased()
+        var found = all.filter { node, _ in node == name }
+        if found.isEmpty { found = all.filter { node, _ in node.lowercased() == lowered } }
+        if found.isEmpty { found = all.filter { node, _ in node.isMachine(called: name) } }
+        if found.isEmpty, name.count >= 8 { found = all.filter { _, nodeID in nodeID.rawValue.hasPrefix(lowered) } }
+        return found.map(\.1)
+    }
+
+    /// - Parameter nodeIDs: one machine, or both ends of a path.
+    func covers(_ code: String, on nodeIDs: [NodeIdentifier]) -> Bool {
+        rules.contains { rule in
+            let coversMachine = rule.nodeIDs?.contains(where: nodeIDs.contains) ?? true
+            return coversMachine && (rule.code == nil || rule.code == code)
+        }
+    }
+
+    func covers(_ fault: MachineFault) -> Bool { covers(fault.code, on: fault.nodeIDs) }
+
+    /// What to print after a text that stands for all these faults.
+    func mark(for faults: [MachineFault]) -> String {
+        guard faults.contains(where: covers) else { return "" }
+        if faults.allSatisfy(covers) { return " (ignored)" }
+        let names = faults.flatMap { fault in fault.machines.filter { covers(fault.code, on: [$0.nodeID]) } }
+        return " (ignored for \(Set(names.map(\.node)).sorted().listed(3)))"
+    }
+
+    /// With --ignore, a machine's JSON gains the key `ignored`: the codes that no longer count for it.
+    func annotated(_ value: some Encodable, faults: [MachineFault]) -> some Encodable {
+        let codes = Set(faults.map(\.code)).subtracting(faults.filter { !covers($0) }.map(\.code))
+        return Annotated(value: value, more: .init(ignored: rules.isEmpty ? nil : codes.sorted()))
+    }
+
+    private struct Annotated: Encodable {
+        struct More: Encodable { let ignored: [String]? }
+        let value: any Encodable
+        let more: More
+
+        func encode(to encoder: any Encoder) throws {
+            try value.encode(to: encoder)
+            try more.encode(to: encoder)
+        }
+    }
+}

@@ -1,0 +1,61 @@
+import TestSupport
+
+@testable import ControlAPI
+@testable import leasectl
+
+/// A cluster whose machines a test breaks, as shop1 sees it. Machines are numbered from 1, like their names.
+struct WatchedCluster {
+    var fake = FakeCluster(size: 4)
+    var liveness: [Int: Liveness] = [:]
+    var problems: [Int: [Problem]] = [:]
+    var unanswered: Set<Int> = []
+    var departed: Set<Int> = []
+    var expired: Set<Int> = []
+    /// The seconds since each metered machine has called.
+    var metered: [Int: Double] = [:]
+
+    private var machines: [(member: MemberInfo, report: MachineReport)] {
+        var fake = fake
+        fake.isHealthy = true
+        return zip(1..., zip(fake.members, fake.reports)).filter { !expired.contains($0.0) }.map { number, machine in
+            var (member, report) = machine
+            member.liveness = liveness[number] ?? .alive
+            member.role = departed.contains(number) ? .departed : nil
+            member.lastSeenSeconds = metered[number]
+            member.path?.metered = metered[number] != nil
+            report.ownProblems = (report.ownProblems ?? []) + (problems[number] ?? [])
+            report.ageSeconds = metered[number].map { Int($0) }
+            report.uptimeSeconds = 3_600
+            let answers = member.liveness == .alive && !unanswered.contains(number)
+            return (member, answers ? report : MachineReport(member, canReport: true))
+        }
+    }
+
+    var fleet: Fleet {
+        let machines = machines
+        return Fleet(
+            status: fake.status, leases: [], members: machines.map(\.member), access: fake.access,
+            reports: machines.map(\.report))
+    }
+
+    func serve() throws -> FakeFeltd {
+        func result(_ value: some Encodable) throws -> [String] {
+            ["\"result\":" + (try JSONValue(encoding: value).line)]
+        }
+        var status = fake.status
+        status.codes = machines[0].report.codes
+        status.uplink = try JSONLine.decode(UplinkInfo.self, from: "{\"metered\":\(metered[1] != nil)}".utf8)
+        var answers = fake.answers
+        answers["status"] = try result(status)
+        answers["list"] = try result([LeaseInfo]())
+        answers["members"] = try result(machines.map(\.member))
+        answers["fleet"] = try result(machines.map(\.report))
+        return try FakeFeltd(answers)
+    }
+
+    func run(_ arguments: [String]) throws -> LeasectlRun {
+        let feltd = try serve()
+        defer { feltd.stop() }
+        return try LeasectlRun(arguments + ["--socket", feltd.path])
+    }
+}

@@ -33,7 +33,7 @@ internal import LeaseStore
                 name: "Status",
                 subcommands: [
                     List.self, Members.self, NamesCommand.self, ShowStatus.self, Events.self, Top.self,
-                    GraphCommand.self,
+                    GraphCommand.self, AlertCommand.self,
                 ]),
             CommandGroup(
                 name: "Troubleshooting",

@@ -1,0 +1,80 @@
+internal import Addressing
+import ArgumentParser
+internal import ControlAPI
+internal import Glibc
+internal import POSIX
+
+struct AlertCommand: ParsableCommand {
+    static let configuration = CommandConfiguration(
+        commandName: "alert", abstract: "Watch the cluster, and send a message when a fault begins or ends.",
+        discussion: """
+            Run it on one unmetered machine. Once a minute, it looks for machines that are off, and for all that fails \
+            `leasectl status --all`. Your command gets the message on standard input; with -o json, as JSON. With \
+            systemd, felt-alert.service runs it with the variables in /etc/felt/alert.env.
+
+            Example: leasectl alert --run 'curl -fsS --data-binary @- https://ntfy.example/TOPIC'
+            """)
+    @OptionGroup(visibility: .hidden) var options: GlobalOptions
+    @Option(name: .customLong("run"), help: "The shell command that sends a message (default: $FELT_ALERT_RUN).")
+    var command: String?
+    @Option(
+        name: .customLong("heartbeat"),
+        help: "A shell command to run every minute while watching and sending work (default: $FELT_ALERT_HEARTBEAT).")
+    var heartbeatCommand: String?
+    @Option(
+        help: ArgumentHelp("How long a fault must last, such as 5m.", valueName: "duration"), transform: seconds(in:))
+    var after = 120.0
+    @Flag(help: "Also report warnings.")
+    var warnings = false
+    @Option(help: IgnoreRule.help)
+    var ignore: [String] = []
+    @Option(help: ArgumentHelp("Keep open faults and unsent messages here, across restarts.", valueName: "path"))
+    var stateDir: String?
+    @Flag(help: "Send a test message and a heartbeat now, and show any error.")
+    var test = false
+
+    var sender: OwnerCommand? { OwnerCommand("the alert command", command, variable: "FELT_ALERT_RUN") }
+    var heartbeat: OwnerCommand? { OwnerCommand("the heartbeat", heartbeatCommand, variable: "FELT_ALERT_HEARTBEAT") }
+    var stateFile: String? { stateDir.map { "\($0)/alerts.json" } }
+
+    func run() throws {
+        guard sender != nil else { throw ControlError(.badRequest, "give a command with --run or in FELT_ALERT_RUN") }
+        guard after <= 30 * 86_400 else { throw ControlError(.badRequest, "--after must be at most 30d") }
+        guard stateDir != "" else { throw ControlError(.badRequest, "--state-dir is empty; name a directory") }
+        guard [.table, .json, .jsonl].contains(options.output) else {
+            throw ControlError(.badRequest, "alert has no -o \(options.output); write -o json, or leave it out")
+        }
+        var watcher = try AlertWatcher(self)
+        if test { try watcher.test() } else { try watcher.watch() }
+    }
+}
+
+/// A shell command of the owner. It and its output may contain a secret, so neither is logged.
+struct OwnerCommand {
+    struct Failure: Error, CustomStringConvertible { let description: String }
+
+    private let label: String
+    private let script: String
+    private static let timeout = Duration.seconds(30)
+
+    /// Nil if neither the option nor the variable holds a command.
+    init?(_ label: String, _ given: String?, variable: String) {
+        guard let script = given ?? getenv(variable).map({ String(cString: $0) }), !script.trimmed.isEmpty else {
+            return nil
+        }
+        self.label = label
+        // A command from the environment stays out of the shell's arguments, which every user can read.
+        self.script = given ?? "eval \"$\(variable)\""
+    }
+
+    func run(input: String = "", showsOutput: Bool = false) throws {
+        let (end, output) = try ChildProcess.run(
+            ["/bin/sh", "-c", script], input: Array(input.utf8), capturesOutput: showsOutput, limit: Self.timeout)
+        guard end != .exited(status: 0) else { return }
+        for line in output.suffix(4_000).split(whereSeparator: \.isNewline) {
+            Console.complain(String(line).shown + "\n")
+        }
+        if case .exited(let status) = end { throw Failure(description: "\(label) exited with \(status)") }
+        throw Failure(description: "\(label) \(end.interruption(after: Self.timeout) ?? "failed")")
+    }
+}

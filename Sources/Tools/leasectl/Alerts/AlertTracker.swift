@@ -1,0 +1,118 @@
+/// Decides when the beginning and the end of a fault are reported. Pure.
+///
+/// Surveys are a minute apart, so it counts them instead of reading a clock. Times of day appear only in messages.
+struct AlertTracker: Codable, Equatable {
+    struct Entry: Codable, Equatable {
+        var fault: MachineFault
+        /// Unix time.
+        var since: Int
+        /// Whether the owner knows of its beginning, and not yet of its end.
+        var isOpen = false
+        /// The surveys that have shown it while it was not open.
+        var sightings: UInt16 = 0
+        /// The surveys in a row that have shown it gone.
+        var absences: UInt16 = 0
+        /// The Unix time of the first of them.
+        var until: Int?
+        /// How often it has come back within an hour. Nil if it has never been reported.
+        var returns: UInt8?
+    }
+
+    /// A change that will be reported if it lasts.
+    private struct Candidate {
+        let key: String
+        let event: AlertMessage.Event
+        /// Negative once it is overdue.
+        let minutesLeft: Int
+    }
+
+    private var entries: [String: Entry] = [:]
+
+    // In minutes.
+    private static let maxWait = 30
+    private static let memory = 60
+    private static let meteredGrace = 5
+    private static let maxDoublings: UInt8 = 5
+
+    /// Begins all waits again, because nothing is known about the time before a restart.
+    mutating func resume() {
+        for key in entries.keys {
+            entries[key]?.sightings = 0
+            entries[key]?.absences = 0
+        }
+    }
+
+    /// - Parameters:
+    ///   - wait: the minutes for which a fault must last.
+    ///   - canReport: false keeps the changes for later.
+    /// - Returns: the changes for one message.
+    mutating func update(with survey: AlertSurvey, at time: Int, wait: Int, canReport: Bool = true) -> [AlertMessage
+        .Change]
+    {
+        let begun = survey.faults.values.compactMap { notePresent($0, in: survey, at: time, wait: wait) }
+        let absent = entries.keys.filter { survey.faults[$0] == nil }
+        let ended = absent.compactMap { noteAbsent($0, in: survey, at: time, wait: wait) }
+        guard canReport else { return [] }
+        var due = Self.due(begun, maxDelay: 1)
+        if let lost = due.compactMap({ entries[$0.key] }).first(where: \.fault.isSilence) {
+            // If all peers are lost, the metered ones would otherwise follow in a second message.
+            for fault in survey.lostPeers where entries[fault.key]?.isOpen != true {
+                guard !due.contains(where: { $0.key == fault.key }) else { continue }
+                entries[fault.key] = Entry(fault: fault, since: lost.since, returns: entries[fault.key]?.returns)
+                due.append(Candidate(key: fault.key, event: .began, minutesLeft: 0))
+            }
+        }
+        return (due + Self.due(ended, maxDelay: 2)).compactMap { report($0) }
+    }
+
+    private mutating func notePresent(_ fault: MachineFault, in survey: AlertSurvey, at time: Int, wait: Int)
+        -> Candidate?
+    {
+        var entry = entries[fault.key] ?? Entry(fault: fault, since: time)
+        defer { entries[fault.key] = entry }
+        if entry.until != nil { entry.returns = entry.returns.map { min($0, Self.maxDoublings - 1) + 1 } }
+        entry.fault = fault
+        entry.absences = 0
+        entry.until = nil
+        guard !entry.isOpen else { return nil }
+        if entry.sightings == 0 { entry.since = time - survey.age(of: fault) }
+        let minutesLeft = wait + (survey.mayBeResting(fault) ? Self.meteredGrace : 0) - Int(entry.sightings)
+        if entry.sightings < .max { entry.sightings += 1 }
+        return Candidate(key: fault.key, event: .began, minutesLeft: minutesLeft)
+    }
+
+    private mutating func noteAbsent(_ key: String, in survey: AlertSurvey, at time: Int, wait: Int) -> Candidate? {
+        guard var entry = entries.removeValue(forKey: key), !survey.ignores(entry.fault) else { return nil }
+        guard let event = survey.ending(of: entry.fault) else {
+            if entry.isOpen { entry.absences = 0 }
+            entries[key] = entry
+            return nil
+        }
+        let mayReturn = entry.returns != nil && entry.absences < Self.memory
+        guard entry.isOpen || mayReturn else { return nil }
+        let doubled = wait << min(entry.returns ?? 0, Self.maxDoublings)
+        let minutesLeft = max(wait, min(doubled, Self.maxWait)) - Int(entry.absences)
+        if entry.absences < .max { entry.absences += 1 }
+        entry.sightings = 0
+        entry.until = entry.until ?? time
+        entries[key] = entry
+        return entry.isOpen ? Candidate(key: key, event: event, minutesLeft: minutesLeft) : nil
+    }
+
+    /// One cause can show in successive surveys, so a change waits up to `maxDelay` minutes for those that follow it.
+    private static func due(_ candidates: [Candidate], maxDelay: Int) -> [Candidate] {
+        guard let first = candidates.map(\.minutesLeft).min() else { return [] }
+        let hasFollowers = candidates.contains { $0.minutesLeft > 0 && $0.minutesLeft <= first + maxDelay }
+        return hasFollowers ? [] : candidates.filter { $0.minutesLeft <= 0 }
+    }
+
+    private mutating func report(_ candidate: Candidate) -> AlertMessage.Change? {
+        guard var entry = entries[candidate.key] else { return nil }
+        entry.isOpen = candidate.event == .began
+        entry.returns = entry.returns ?? 0
+        entries[candidate.key] = entry
+        return AlertMessage.Change(event: candidate.event, fault: entry.fault, since: entry.since, until: entry.until)
+    }
+
+    var openCount: Int { entries.values.count(where: \.isOpen) }
+}

@@ -1,0 +1,147 @@
+internal import Addressing
+internal import ControlAPI
+internal import FoundationEssentials
+internal import Glibc
+internal import POSIX
+
+/// The loop of `leasectl alert`: it surveys the cluster, stores what it has learnt, and delivers the messages.
+struct AlertWatcher {
+    /// What outlasts a restart.
+    private struct State: Codable, Equatable {
+        var tracker = AlertTracker()
+        /// The undelivered messages, oldest first.
+        var outbox: [AlertMessage] = []
+        /// This machine's name, for messages while feltd is down.
+        var name: String?
+    }
+
+    private let settings: AlertCommand
+    private let rules: [IgnoreRule]
+    private var state = State()
+    private var saved: State?
+    private var failures = 0
+    private var nextAttempt = ContinuousClock.now
+
+    private static let interval = Duration.seconds(60)
+    private static let backoff = Backoff(first: .seconds(5), limit: .seconds(300))
+    private static let maxMessages = 20
+
+    init(_ settings: AlertCommand) throws {
+        self.settings = settings
+        rules = try settings.ignore.map(IgnoreRule.init(parsing:))
+    }
+
+    func test() throws {
+        let name = try checkedName()
+        if name == nil { Console.note("feltd does not answer, so the cluster cannot be watched now") }
+        let message = AlertMessage(testFrom: name ?? ProcessInfo.processInfo.hostName)
+        try settings.sender?.run(input: try input(for: message), showsOutput: true)
+        try settings.heartbeat?.run(showsOutput: true)
+        Console.print("The test message was sent.\n")
+    }
+
+    mutating func watch() throws -> Never {
+        load()
+        while true {
+            let nextSurvey = ContinuousClock.now + Self.interval
+            let isWatching = try survey()
+            save()
+            deliver(until: nextSurvey)
+            if isWatching, state.outbox.isEmpty {
+                do { try settings.heartbeat?.run() } catch { Console.note("\(error)") }
+            }
+            Self.sleep(until: nextSurvey)
+        }
+    }
+
+    /// This machine's name. Nil if its feltd does not answer.
+    /// - Throws: if this machine or this user must not watch.
+    private func checkedName() throws -> String? {
+        let status: StatusInfo
+        do throws(ControlClientError) {
+            status = try settings.options.connect().call(ControlMethods.status)
+        } catch {
+            if case .unreachable(_, EACCES) = error { throw error }
+            return nil
+        }
+        guard status.uplink?.metered == true else { return status.node }
+        throw ControlError(.badRequest, "\(status.node) is metered; run `leasectl alert` on an unmetered machine")
+    }
+
+    /// - Returns: whether feltd has answered.
+    private mutating func survey() throws -> Bool {
+        var options = settings.options
+        // Nobody waits for the answer, so a slow link gets more time than with `status`.
+        options.timeout = options.givenTimeout ?? 15
+        let now = time(nil)
+        let currentName = try checkedName()
+        let fleet = currentName == nil ? nil : try? FleetStatus(options: options, node: nil).survey().fleet
+        let name = currentName ?? state.name ?? ProcessInfo.processInfo.hostName
+        state.name = name
+        var survey = AlertSurvey(withoutFeltdOn: name)
+        if let fleet {
+            let ignored = IgnoreList(rules, in: fleet)
+            ignored.notes.forEach(Console.noteOnce)
+            survey = AlertSurvey(fleet, ignoring: ignored, warnings: settings.warnings)
+        }
+        let wait = Int((settings.after / 60).rounded(.up))
+        let hasRoom = state.outbox.count < Self.maxMessages
+        let changes = state.tracker.update(with: survey, at: now, wait: wait, canReport: hasRoom)
+        if !changes.isEmpty {
+            let message = AlertMessage(
+                changes, from: name, openCount: state.tracker.openCount, isCutOff: !survey.lostPeers.isEmpty,
+                instance: options.instance)
+            state.outbox.append(message)
+        }
+        return fleet != nil
+    }
+
+    private mutating func deliver(until deadline: ContinuousClock.Instant) {
+        while let message = state.outbox.first, nextAttempt < deadline {
+            Self.sleep(until: nextAttempt)
+            do {
+                try settings.sender?.run(input: try input(for: message))
+                state.outbox.removeFirst()
+                save()
+                failures = 0
+                nextAttempt = .now
+                Console.note("sent: \(message.text.prefix { $0 != "\n" })")
+            } catch {
+                let delay = Self.backoff.delay(after: failures)
+                failures += 1
+                nextAttempt = .now + delay
+                Console.note("\(error); trying again in \(delay.components.seconds) s; --test shows its output")
+            }
+        }
+    }
+
+    private func input(for message: AlertMessage) throws -> String {
+        settings.options.output == .table ? message.text : try JSONValue(encoding: message).line + "\n"
+    }
+
+    private static func sleep(until deadline: ContinuousClock.Instant) {
+        while deadline > .now { poll(nil, 0, Int32(max(0, (deadline - .now) / .milliseconds(1))) + 1) }
+    }
+
+    private mutating func load() {
+        guard let path = settings.stateFile, Files.exists(path) else { return }
+        do {
+            state = try JSONDecoder().decode(State.self, from: Data(try Files.read(path, limit: 64 << 20)))
+            state.tracker.resume()
+        } catch {
+            Console.note("\(path) cannot be read, so open faults will be reported again")
+        }
+    }
+
+    /// A full disk must not stop the alerts, so a failure is only logged.
+    private mutating func save() {
+        guard let path = settings.stateFile, state != saved else { return }
+        do {
+            try Files.makeDirectories(Files.parent(of: path), mode: 0o700)
+            try Files.write(try JSONLine.encode(state), to: path)
+            saved = state
+        } catch {
+            Console.noteOnce("\(path) cannot be written (\(error)), so a restart may repeat or lose messages")
+        }
+    }
+}

@@ -22,6 +22,7 @@ COPY --from=package /felt.sha256 /usr/local/share/
 RUN --mount=type=bind,from=package,source=/files,target=/mnt \
     dpkg --install "/mnt/felt_"*"_$(dpkg --print-architecture).deb" \
     && install -d -m 700 /var/lib/felt \
+    && install -d -m 700 -o nobody /var/lib/leasectl-alert \
     && for name in iptables-save iptables-restore ip6tables ip6tables-save ip6tables-restore; do \
         ln -s iptables "/usr/local/sbin/$name"; \
     done

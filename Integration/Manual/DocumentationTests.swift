@@ -16,9 +16,11 @@ extension Integration {
             "paste", "backup", "restore",
         ].map { "image \($0)" }
         private static let withoutNode = "lab without "
+        /// test-alert.sh runs these, and test-image.sh the last.
+        private static let alertLabels = ["alert ntfy", "alert chat", "alert mail", "alert heartbeat", "image alert"]
 
         @Test func `every runnable block has a label that a test runs`() throws {
-            for block in try DocumentationBlock.all() {
+            for block in try DocumentationBlock.all() where !Self.alertLabels.contains(block.label) {
                 let isKnown = Self.labels.contains(block.label) || block.label.hasPrefix(Self.withoutNode)
                 #expect(isKnown, "\(block.place): \(block.label)")
             }

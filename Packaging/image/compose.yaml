@@ -116,6 +116,20 @@ services:
     volumes:
       - /run/felt:/run/felt:ro
 
+  # Sends a message when a fault begins or ends. COMPOSE_PROFILES=alert turns it on.
+  alert:
+    <<: *service
+    profiles: [alert]
+    entrypoint: [felt-service, alert]
+    user: nobody:felt
+    environment:
+      FELT_ALERT_RUN: ${FELT_ALERT_RUN:-}
+      FELT_ALERT_HEARTBEAT: ${FELT_ALERT_HEARTBEAT:-}
+      FELT_ALERT_OPTIONS: ${FELT_ALERT_OPTIONS:-}
+    volumes:
+      - /run/felt:/run/felt:ro
+      - alerts:/var/lib/leasectl-alert
+
   # For `docker compose run --rm leasectl doctor --root /host`, and for commands that need feltd stopped.
   leasectl: &tool
     <<: *service
@@ -148,3 +162,4 @@ volumes:
   state:
     name: felt
   token:
+  alerts:

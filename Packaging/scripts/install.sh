@@ -32,6 +32,9 @@ file Packaging/systemd/felt-names@.service /usr/lib/systemd/system/felt-names@.s
 file Packaging/systemd/felt-wait@.service /usr/lib/systemd/system/felt-wait@.service
 file Packaging/systemd/felt-dns.service /usr/lib/systemd/system/felt-dns.service
 file Packaging/systemd/felt-dns.service /usr/lib/systemd/system/felt-dns@.service
+file Packaging/systemd/felt-alert.service /usr/lib/systemd/system/felt-alert.service
+file Packaging/systemd/felt-alert.service /usr/lib/systemd/system/felt-alert-test.service
+file Packaging/systemd/felt-alert-test.conf /usr/lib/systemd/system/felt-alert-test.service.d/once.conf
 file Packaging/systemd/80-felt.preset /usr/lib/systemd/system-preset/80-felt.preset
 # A Wants= in feltd.service would also apply to its copy, feltd@.service.
 mkdir -p "$root/usr/lib/systemd/system/feltd.service.wants"

@@ -175,6 +175,20 @@ check_rights() {
     step "no service is privileged, and only two have Docker's socket"
 }
 
+check_alerts() {
+    nas 'cp .env before.env; cat >>.env' <<'SETTINGS'
+COMPOSE_PROFILES=web,alert
+FELT_ALERT_RUN='curl -fsS http://127.0.0.1:8474/healthz && cat >>/var/lib/leasectl-alert/inbox'
+FELT_ALERT_OPTIONS='--after 0'
+SETTINGS
+    follow alert
+    on 2 'systemctl stop feltd'
+    until_true nas 'docker compose exec -T alert grep "shop2: is stopped" /var/lib/leasectl-alert/inbox'
+    on 2 'systemctl start feltd'
+    quietly nas 'docker compose rm --stop --force alert; mv before.env .env; docker compose up -d'
+    expect_working "the service for alerts reports a stopped machine"
+}
+
 status_names() { # problem
     { leasectl status -o json || true; } | grep -q "\"$1\"" && fails leasectl status
 }
@@ -262,6 +276,7 @@ part_create() {
     expect_working "the image has created a cluster, and settings and the status page work"
     follow use
     check_rights
+    check_alerts
 
     restart_docker
     upgrade_under_traffic

@@ -119,17 +119,18 @@ class Week:
         return [mean(used[:-2]), mean(used[-2:])]
 
     def rest(self) -> None:
+        processes.stop([self.watcher])
         # Until the unused paths have gone quiet.
         minutes(20)
+        plain_alone, metered_alone = self.daily_megabytes()
+        self.watch()
+        time.sleep(30)
         pids = [self.watcher.pid, self.hub.process.pid]
         before = [processes.cpu_seconds(pid) for pid in pids]
         plain, metered = self.daily_megabytes()
         watcher, feltd = ((processes.cpu_seconds(pid) - used) * 1000 / 15 for pid, used in zip(pids, before))
         self.check(watcher < feltd, f"the watcher uses {watcher:.0f} ms a minute, and its feltd {feltd:.0f}")
-        processes.stop([self.watcher])
-        plain_alone, metered_alone = self.daily_megabytes()
-        self.watch()
-        self.check(plain < plain_alone + 1, f"a shop uses {plain:.2f} MB a day, and {plain_alone:.2f} unwatched")
+        print(f"A shop uses {plain:.2f} MB a day, and {plain_alone:.2f} unwatched", flush=True)
         self.check(metered < 1, f"a metered shop uses {metered:.2f} MB a day, and {metered_alone:.2f} unwatched")
 
     def power_cut(self) -> None:

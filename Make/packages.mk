@@ -24,7 +24,7 @@ deb: programs deb-deps
 test-deb: programs machine-deps rpm-deps
 	Packaging/scripts/test-deb.sh $(RELEASE)
 	Packaging/scripts/deb.sh $(RELEASE) $(DEB_OUTPUT)
-	for part in up changes service boot names wait many rpm; do \
+	for part in up changes service boot names wait many alert rpm; do \
 	    Packaging/scripts/test-$$part.sh $(DEB_OUTPUT)/felt_"$$($(RELEASE)/leasectl --version)"_*.deb || exit; \
 	done
 

@@ -9,7 +9,7 @@
 DEEP_TIMED = test-deb test-debian-13 newest-nft-test newer-firewalls-test oldest-programs-test applications-test \
     device-programs-test firewall-programs-test test-image test-kubernetes fresh-seeds crash-test busy-machine
 DEEP_PATIENT = chaos long-stories arm64-test former-release-test former-paths fleet-paths storm path-matrix \
-    former-verdicts
+    former-verdicts alert-week
 DEEP_COMPUTED = sim fuzz check-restore check-mutants cold-demo
 deep: ci-deps build build-tests former-programs
 	@MAKEFLAGS="$$MAKEFLAGS MINUTES=10 FUZZ_SECONDS=20 SEEDS=200" .ci/deep '$(DEEP_TIMED)' '$(DEEP_PATIENT)' '$(DEEP_COMPUTED)'
@@ -104,6 +104,12 @@ FLEET = Integration/with-wireguard Integration/Chaos/Fleet/fleet.py --programs $
 FLEETS = 5
 chaos: test-deps build $(lastword $(FORMER_FOLDERS))/feltd
 	$(FLEET) --former $(lastword $(FORMER_FOLDERS)) $(if $(STORY),--story $(STORY),--seed $(SEED) --seeds $(FLEETS))
+
+# A week of twenty machines that `leasectl alert` watches. WEEK takes the script's options.
+.PHONY: alert-week
+alert-week: test-deps build $(lastword $(FORMER_FOLDERS))/feltd
+	Integration/with-wireguard Integration/Chaos/alert-week.py --programs $(RELEASE) \
+	    --former $(lastword $(FORMER_FOLDERS)) $(WEEK)
 
 long-stories: test-deps build
 	$(FLEET) --story Integration/Chaos/LongStories/* --replays 0

@@ -181,7 +181,7 @@ COMPOSE_PROFILES=web,alert
 FELT_ALERT_RUN='curl -fsS http://127.0.0.1:8474/healthz && cat >>/var/lib/leasectl-alert/inbox'
 FELT_ALERT_OPTIONS='--after 0'
 SETTINGS
-    follow alert
+    page=${page%/guide/*}/reference/alerts.md follow alert
     on 2 'systemctl stop feltd'
     until_true nas 'docker compose exec -T alert grep "shop2: is stopped" /var/lib/leasectl-alert/inbox'
     on 2 'systemctl start feltd'

@@ -5,7 +5,7 @@
 # Runs in its own network namespaces for about twenty minutes. Prints the results and writes them as JSON.
 BENCH_PACKAGES = gcc libc6-dev iptables wireguard-tools systemd dnsmasq-base
 bench-dataplane: build
-	@{ $(call INSTALLED,$(BENCH_PACKAGES)); } || apt-get install -y -qq --no-install-recommends $(BENCH_PACKAGES)
+	@$(call APT_INSTALL,$(BENCH_PACKAGES))
 	mkdir -p .build/bench
 	Benchmarks/packets.py --feltd $(RELEASE)/feltd --json .build/bench/packets.json
 	Benchmarks/packets.py --feltd $(RELEASE)/feltd --ipv6 --json .build/bench/packets-ipv6.json
@@ -24,8 +24,7 @@ bench-join: build
 # release's by more than noise. Takes about 30 minutes.
 BENCH_ROUNDS = 5
 bench-release: build $(lastword $(FORMER_FOLDERS))/feltd
-	@{ $(call INSTALLED,$(BENCH_PACKAGES) serf python3-msgpack); } || { apt-get update -qq && \
-	    apt-get install -y -qq --no-install-recommends $(BENCH_PACKAGES) serf python3-msgpack; }
+	@$(call APT_INSTALL,$(BENCH_PACKAGES) serf python3-msgpack)
 	/usr/bin/python3 Benchmarks/release.py --programs $(RELEASE) --rounds $(BENCH_ROUNDS) \
 	    --former $(lastword $(FORMER))=$(lastword $(FORMER_FOLDERS))
 
@@ -35,8 +34,7 @@ bench-names: build
 
 # Counts an idle site's bytes at its router, in 15 minutes. UPLINK takes the options of Benchmarks/uplink.py.
 bench-uplink: test-deps build
-	@{ $(call INSTALLED,python3-cryptography); } || { apt-get update -qq && \
-	    apt-get install -y -qq --no-install-recommends python3-cryptography; }
+	@$(call APT_INSTALL,python3-cryptography)
 	Integration/with-wireguard /usr/bin/python3 Benchmarks/uplink.py $(RELEASE) $(UPLINK)
 
 # Compares felt with serf (about 20 minutes). ROUNDS, NODES and QUIET are the options of Benchmarks/gossip/bench.py.
@@ -45,8 +43,7 @@ NODES = 16 64
 QUIET = 60
 
 bench-gossip: build
-	@{ $(call INSTALLED,serf python3-msgpack); } || { apt-get update -qq && \
-	    apt-get install -y -qq --no-install-recommends serf python3-msgpack; }
+	@$(call APT_INSTALL,serf python3-msgpack)
 	/usr/bin/python3 Benchmarks/gossip/bench.py --feltd $(RELEASE)/feltd --nodes $(NODES) --rounds $(ROUNDS) --quiet $(QUIET) \
 	    --json .build/bench-gossip.json
 

@@ -6,8 +6,7 @@ SOURCES = Sources Tests Integration Benchmarks Fuzz Package.swift
 
 LINTERS = ruff==0.17.8 mypy==2.5.0
 lint-deps:
-	@{ $(call INSTALLED,shellcheck python3-venv); } || { apt-get update -qq && \
-	    apt-get install -y -qq --no-install-recommends shellcheck python3-venv; }
+	@$(call APT_INSTALL,shellcheck python3-venv)
 	@[ -x .build/linters/bin/pip ] || python3 -m venv .build/linters
 	@.build/linters/bin/pip install --quiet --disable-pip-version-check $(LINTERS)
 

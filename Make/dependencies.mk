@@ -13,8 +13,11 @@ CONTAINER_PACKAGES = containernetworking-plugins podman netavark runc docker.io 
 TEST_PACKAGES = $(PACKAGES) $(LAB_PACKAGES) $(CONTAINER_PACKAGES) chromium fonts-dejavu-core prometheus systemd \
     wireguard-tools kmod
 
-# Whether these packages are installed. `dpkg -s` also lists removed packages.
-INSTALLED = ! dpkg-query -W -f='$${db:Status-Status}\n' $(1) 2>&1 | grep -qvx installed
+# $(call APT_INSTALL,PACKAGES) runs apt-get if a package is missing. `dpkg -s` would also accept removed packages.
+# RUNLEVEL=1 prevents the packages from starting their services.
+APT_INSTALL = if dpkg-query -W -f='$${db:Status-Status}\n' $(1) 2>&1 | grep -qvx installed; then \
+    echo "Installing Debian packages: $(strip $(1))" && apt-get update -qq && \
+    RUNLEVEL=1 DEBIAN_FRONTEND=noninteractive apt-get install -y -qq --no-install-recommends $(1); fi
 
 # Comes before a build of many minutes. Writing a network's setting needs CAP_NET_ADMIN and a writable /proc/sys.
 may-create-namespaces:
@@ -22,9 +25,8 @@ may-create-namespaces:
 	$(if $(shell unshare --net --mount sh -c 'echo 1 >/proc/sys/net/ipv4/ip_forward && echo yes' 2>/dev/null),, \
 	    $(error root may not set up network namespaces here: start the container with --privileged, or use a virtual machine))
 
-# Runs apt-get only if a package is missing.
 deps:
-	@{ $(call INSTALLED,$(PACKAGES)); } || { apt-get update -qq && apt-get install -y -qq --no-install-recommends $(PACKAGES); }
+	@$(call APT_INSTALL,$(PACKAGES))
 	@libraries=$$(pkg-config --variable=libdir sqlite3) && mkdir -p $(STATIC) && \
 	    if [ -e $$libraries/libsqlite3.a ]; then ln -sf $$libraries/libsqlite3.a $(STATIC); fi
 	@for name in sqlite3 libmnl; do \
@@ -33,16 +35,11 @@ deps:
 
 # The labs mount their machines' own ids over /etc/machine-id, which a container without systemd lacks.
 lab-deps: deps
-	@{ $(call INSTALLED,$(LAB_PACKAGES)); } || { apt-get update -qq && \
-	    apt-get install -y -qq --no-install-recommends $(LAB_PACKAGES); }
+	@$(call APT_INSTALL,$(LAB_PACKAGES))
 	@[ -e /etc/machine-id ] || tr -d - </proc/sys/kernel/random/uuid >/etc/machine-id
 
-# RUNLEVEL=1 prevents the packages from starting their services.
 test-deps:
-	@{ $(call INSTALLED,$(TEST_PACKAGES)); } || { \
-	    echo "Installing Debian packages: container runtimes, firewalls and a browser for the tests" && \
-	    apt-get update -qq && \
-	    RUNLEVEL=1 DEBIAN_FRONTEND=noninteractive apt-get install -y -qq --no-install-recommends $(TEST_PACKAGES); }
+	@$(call APT_INSTALL,$(TEST_PACKAGES))
 	@[ -d .build/resolved/usr ] || .ci/unpack-resolved .build/resolved
 	@[ -x .build/docker/bin/docker-compose ] || Integration/Containers/unpack-debian trixie .build/docker docker
 

@@ -6,15 +6,14 @@
 DEB_OUTPUT = .build/deb
 
 deb-deps:
-	@command -v dpkg-shlibdeps >/dev/null || apt-get install -y -qq --no-install-recommends dpkg-dev
+	@command -v dpkg-shlibdeps >/dev/null || $(call APT_INSTALL,dpkg-dev)
 
 rpm-deps:
-	@command -v rpmbuild >/dev/null || { apt-get update -qq && apt-get install -y -qq --no-install-recommends rpm; }
+	@command -v rpmbuild >/dev/null || $(call APT_INSTALL,rpm)
 
 # For Debian machines under systemd, and the package that they install.
 machine-deps: deb-deps
-	@{ $(call INSTALLED,debootstrap systemd-container procps); } || \
-	    apt-get install -y -qq --no-install-recommends debootstrap systemd-container procps
+	@$(call APT_INSTALL,debootstrap systemd-container procps)
 
 deb: programs deb-deps
 	Packaging/scripts/deb.sh $(RELEASE) $(DEB_OUTPUT)
@@ -41,8 +40,7 @@ test-debian-13: deb machine-deps $(FORMER_DEB)
 	cp .build/former/$*/.build/deb/felt_*.deb $@
 
 image-deps:
-	@{ $(call INSTALLED,podman debootstrap); } || { apt-get update -qq && \
-	    apt-get install -y -qq --no-install-recommends podman debootstrap; }
+	@$(call APT_INSTALL,podman debootstrap)
 
 image: deb image-deps ## the container image, compose.yaml and kube-felt.yaml, in .build/image
 	Packaging/scripts/image.sh $(DEB_OUTPUT)/felt_"$$($(RELEASE)/leasectl --version)"_*.deb .build/image
@@ -66,8 +64,7 @@ sbom: build
 	@echo .build/felt.cdx.json
 
 rehearsal-deps:
-	@{ $(call INSTALLED,podman catatonit debootstrap python3-yaml); } || { apt-get update -qq && \
-	    apt-get install -y -qq --no-install-recommends podman catatonit debootstrap python3-yaml; }
+	@$(call APT_INSTALL,podman catatonit debootstrap python3-yaml)
 
 # These build the last commit in a new Debian root. REHEARSAL=--warm keeps what the last one has compiled.
 rehearse-release: rehearsal-deps ## runs the steps of the release workflow, and publishes nothing

@@ -82,7 +82,7 @@ former-verdicts: test-deps build $(lastword $(FORMER_FOLDERS))/feltd
 BUSY_MACHINE = Integration/BusyMachine/compare.py --programs $(RELEASE)
 SEEDS = 300
 busy-machine-deps: test-deps
-	@{ $(call INSTALLED,python3-venv ipset); } || apt-get install -y -qq --no-install-recommends python3-venv ipset
+	@$(call APT_INSTALL,python3-venv ipset)
 	@[ -x .build/pycares/bin/pip ] || python3 -m venv .build/pycares
 	@.build/pycares/bin/pip install --quiet --disable-pip-version-check pycares==5.2.1
 
@@ -126,8 +126,7 @@ SEED = $(or $(FELT_SEED),$(shell od -An -N3 -tu4 /dev/urandom | tr -d ' '))
 CHAOS = python3 Integration/Chaos/chaos.py --feltd $(RELEASE)/feltd --leasectl $(RELEASE)/leasectl
 
 chaos-deps: deps
-	@{ $(call INSTALLED,$(CHAOS_PACKAGES)); } || { apt-get update -qq && \
-	    apt-get install -y -qq --no-install-recommends $(CHAOS_PACKAGES); }
+	@$(call APT_INSTALL,$(CHAOS_PACKAGES))
 
 storm: MINUTES = 5
 storm: NODES = 8
@@ -147,8 +146,7 @@ outsider: chaos-deps build
 soak: MINUTES = 60
 soak: NODES = 32
 soak: chaos-deps build
-	@{ $(call INSTALLED,python3-matplotlib); } || { apt-get update -qq && \
-	    apt-get install -y -qq --no-install-recommends python3-matplotlib; }
+	@$(call APT_INSTALL,python3-matplotlib)
 	/usr/bin/python3 Integration/Chaos/soak.py --feltd $(RELEASE)/feltd --leasectl $(RELEASE)/leasectl \
 	    --minutes $(MINUTES) --nodes $(NODES)
 

@@ -95,8 +95,7 @@ old-docker-test: test-deps build build-tests
 APPLICATION_PACKAGES = mariadb-server-core mariadb-client-core redis-server nginx-light openssl caddy bind9-dnsutils
 DOCKER_SUITE = forky
 application-deps: test-deps runtimes
-	@{ $(call INSTALLED,$(APPLICATION_PACKAGES)); } || \
-	    RUNLEVEL=1 DEBIAN_FRONTEND=noninteractive apt-get install -y -qq --no-install-recommends $(APPLICATION_PACKAGES)
+	@$(call APT_INSTALL,$(APPLICATION_PACKAGES))
 	[ -x .build/kubernetes/bin/kubelet ] || \
 	    micromamba create --yes --quiet --prefix $(CURDIR)/.build/kubernetes --channel conda-forge kubernetes=1.34 etcd
 	Integration/Containers/unpack-debian $(DOCKER_SUITE) .build/new-docker docker
@@ -113,14 +112,13 @@ applications-test: application-deps build build-tests
 DEVICE_PACKAGES = cups cups-client gstreamer1.0-tools gstreamer1.0-plugins-good gir1.2-gst-rtsp-server-1.0 python3-gi \
     python3-pip
 device-programs-test: test-deps build build-tests
-	@{ $(call INSTALLED,$(DEVICE_PACKAGES)); } || \
-	    RUNLEVEL=1 DEBIAN_FRONTEND=noninteractive apt-get install -y -qq --no-install-recommends $(DEVICE_PACKAGES)
+	@$(call APT_INSTALL,$(DEVICE_PACKAGES))
 	[ -d .build/bacnet/bacpypes3 ] || python3 -m pip install --quiet --target .build/bacnet bacpypes3==0.0.110
 	FELT_BACNET=$(CURDIR)/.build/bacnet $(call TESTS,$@)
 
 # fail2ban and Shorewall beside Docker.
 firewall-programs-test: test-deps build build-tests
-	@{ $(call INSTALLED,bc ipset); } || apt-get install -y -qq --no-install-recommends bc ipset
+	@$(call APT_INSTALL,bc ipset)
 	[ -d .build/firewalls/usr ] || .ci/unpack-firewalls .build/firewalls
 	FELT_FIREWALL_PROGRAMS=$(CURDIR)/.build/firewalls $(call TESTS,$@)
 

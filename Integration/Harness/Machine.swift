@@ -30,7 +30,8 @@ final class Machine {
             mount --bind \(node.folder)/etc /etc
             rm -f /etc/resolv.conf
             echo nameserver 127.0.0.1 >/etc/resolv.conf
-            mkdir -p /run/lock /run/felt /run/flannel /var/lib/felt
+            mkdir -p /run/lock /run/felt /run/flannel /var/lib/felt /run/docker-client
+            echo {} >/run/docker-client/config.json
             mount --bind \(node.runFolder) /run/felt
             mount --bind \(node.folder)/env /run/flannel
             mount --bind \(node.stateFolder) /var/lib/felt

@@ -242,6 +242,19 @@ import Testing
         #expect(try run([]).output.contains(" changed"))
     }
 
+    @Test(arguments: [false, true])
+    func `back with iptables, Compose's networks are protected again unless the owner had opened them`(isOwners: Bool)
+        throws
+    {
+        let mode = isOwners ? #""com.docker.network.bridge.gateway_mode_ipv4": "nat-unprotected""# : ""
+        try write(#"{"default-network-opts": {"bridge": {\#(mode)}}}"#, to: "daemon.json")
+        for (backend, isOpen) in [(Self.withNftables, true), ("", isOwners)] {
+            try docker("'version --format') echo 29.7.2;;\n" + backend)
+            #expect(try run(["--compose", "--daemon-file", "\(folder)/daemon.json"]).status == 0)
+            #expect(read("daemon.json").contains("nat-unprotected") == isOpen)
+        }
+    }
+
     @Test(arguments: [(20, false), (29, true)])
     func `daemon.json keeps its other settings, and gets only options that this Docker knows`(
         release: Int, hasOptions: Bool

@@ -35,6 +35,7 @@ actor FirewallWorker {
         keeper = FirewallKeeper(
             instance: instance, members: members, bridges: trusted,
             bootRules: BootRules(stateDirectory: stateDirectory))
+        keeper.isOwnDockerBridge = { MadeNetwork.hasConfigured($0, beside: stateDirectory + "/felt.db") }
     }
 
     /// Whether the machine's interfaces need other rules now. False if an earlier call is about to find that out.

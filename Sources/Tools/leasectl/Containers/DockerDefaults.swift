@@ -96,6 +96,9 @@ struct DockerDefaults {
                 + (isInUse ? "restore \(copy) and " : "") + "run this without --compose")
     }
 
+    /// Whether the owner had chosen that gateway mode before the first change. True if that is unknown.
+    private var wasUnprotected: Bool { (try? Files.read(copy))?.contains("nat-unprotected".utf8) ?? true }
+
     private func refusal(_ reason: String) -> ControlError {
         ControlError(.conflict, "\(path) is unchanged: \(reason)")
     }
@@ -150,6 +153,13 @@ struct DockerDefaults {
             if ipv6 != nil || hadIPv6 { options["\(prefix)enable_ipv6"] = ipv6.map { _ in .string("true") } }
             if isFirewallOfNftables, ipv6 != nil {
                 options["\(prefix)bridge.gateway_mode_ipv6"] = .string("nat-unprotected")
+            }
+            if try !isFirewallOfNftables && hasPool(of: lease) && !wasUnprotected {
+                // With iptables, the mode would leave the projects open to each other.
+                for family in ["ipv4", "ipv6"] {
+                    let key = "\(prefix)bridge.gateway_mode_\(family)"
+                    if options[key] == .string("nat-unprotected") { options[key] = nil }
+                }
             }
             drivers["bridge"] = options
             settings["default-network-opts"] = drivers

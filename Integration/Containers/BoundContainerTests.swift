@@ -88,7 +88,24 @@ extension Integration {
             _ = try await moveSubnet()
             try await lab.nodes[1].expectProblems([.containersDisconnected], on: node)
             try docker.mustRun(["stop", web])
+            _ = try docker.fitNetwork()
             try await lab.nodes[1].expectProblems([], on: node)
+            try docker.mustRun(["start", web])
+            try await lab.nodes[1].expectProblems([.containersDisconnected], on: node)
+        }
+
+        @Test func `the printed command keeps replicas, and recreates a sidecar with its service`() async throws {
+            let file = """
+                services:
+                  app: {image: busybox, command: sleep 3600, networks: [felt], stop_signal: SIGKILL}
+                  side: {image: busybox, command: sleep 3600, network_mode: "service:app", stop_signal: SIGKILL}
+                networks: {felt: {external: true}}
+                """
+            try ComposeProject("shop", on: docker, file)
+            try docker.mustRun(["compose", "-f", "\(node.folder)/blog/0.yaml", "up", "-d", "--scale=web=2", "web"])
+            _ = try await moveSubnet()
+            try await docker.fix("containers-disconnected")
+            for container in [web, "blog-web-2", "shop-side-1"] { try await expectReached(container) }
         }
     }
 }

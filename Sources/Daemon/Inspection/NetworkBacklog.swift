@@ -13,12 +13,14 @@ package struct NetworkBacklog: Codable, Equatable, Sendable {
         package let service: ComposeService?
         /// Whether Docker knows its network by an ID, and so connects it to no successor.
         package var isBound = false
+        fileprivate var isRunning: Bool
 
         /// - Parameter inspected: the runtime's description of it.
         package init(name: String, inspected: JSONValue?) {
             self.name = name
             id = inspected?["Id"]?.string ?? ""
             service = inspected.flatMap(ComposeService.init)
+            isRunning = inspected?["State"]?["Running"] == .bool(true)
         }
     }
 
@@ -54,10 +56,14 @@ package struct NetworkBacklog: Codable, Equatable, Sendable {
     package func runningOutside(_ subnet: IPv4Block) -> [Container] {
         guard !disconnected.isEmpty else { return [] }
         let processes = ContainerProcesses()
-        return disconnected.filter { container in
+        var running: [Container] = []
+        for var container in disconnected {
             let own = processes.of(container.id)
-            return !own.isEmpty && !own.contains { ContainerProcesses.hasRoute($0, into: subnet) }
+            if own.isEmpty || own.contains(where: { ContainerProcesses.hasRoute($0, into: subnet) }) { continue }
+            container.isRunning = true
+            running.append(container)
         }
+        return running
     }
 
     // MARK: Repairs
@@ -76,7 +82,7 @@ package struct NetworkBacklog: Codable, Equatable, Sendable {
         let plain = containers.filter { $0.service == nil }.map(\.name)
         let byHand: Wording = "recreate \(plain.listed(8)), and give the network by its name instead of its ID"
         var script = first
-        for command in ComposeService.commands(recreating: containers.compactMap(\.service)) {
+        for command in ComposeService.commands(recreating: containers) {
             script = script.map { "\($0) && \(command)" } ?? "\(command)"
         }
         guard let script else { return .byHand(byHand) }
@@ -93,11 +99,11 @@ extension [NetworkBacklog.Container] {
 }
 
 /// A service of a Compose project, as the labels of its containers describe it.
-package struct ComposeService: Codable, Equatable, Sendable {
+package struct ComposeService: Codable, Hashable, Sendable {
     let project: String
     let name: String
-    /// The command that recreates it from any folder, without its name. Unlike `down`, it keeps anonymous volumes.
-    let recreation: [String]
+    /// The options with which Compose finds the project's files from any folder.
+    let options: [String]
 
     fileprivate init?(of container: JSONValue) {
         func label(_ name: String) -> String? { container["Config"]?["Labels"]?["com.docker.compose.\(name)"]?.string }
@@ -110,16 +116,19 @@ package struct ComposeService: Codable, Equatable, Sendable {
         let folder = label("project.working_dir").map { ["--project-directory", $0] } ?? []
         let files =
             repeated("-f", for: "project.config_files") + repeated("--env-file", for: "project.environment_file")
-        let start = container["State"]?["Running"] == .bool(true) ? "-d" : "--no-start"
-        recreation =
-            ["docker", "compose", "-p", project] + folder + files + ["up", start, "--force-recreate", "--no-deps"]
+        options = ["-p", project] + folder + files
     }
 
-    /// A service that a command names needs no profile.
-    fileprivate static func commands(recreating services: [ComposeService]) -> [String] {
-        Dictionary(grouping: services, by: \.recreation).map { command, services in
-            (command + Set(services.map(\.name)).sorted()).map(\.asShellWord).joined(separator: " ")
-        }.sorted()
+    /// Unlike `down`, these commands keep anonymous volumes. A service that they name needs no profile.
+    fileprivate static func commands(recreating containers: [NetworkBacklog.Container]) -> [String] {
+        var operands: [[String]: [String]] = [:]
+        for case (let service?, let replicas) in Dictionary(grouping: containers, by: \.service) {
+            let start = replicas.contains(where: \.isRunning) ? "-d" : "--no-start"
+            let command = ["docker", "compose"] + service.options + ["up", start, "--force-recreate", "--no-deps"]
+            let scale = replicas.count > 1 ? ["--scale=\(service.name)=\(replicas.count)"] : []
+            operands[command, default: []] += scale + [service.name]
+        }
+        return operands.map { ($0 + $1.sorted()).map(\.asShellWord).joined(separator: " ") }.sorted()
     }
 }
 

@@ -104,7 +104,7 @@ struct NetworkCommand: ParsableCommand {
             result.ipv6Subnet = nil
             steps = network.connecting(containers).map(\.withoutIPv6)
         case .bound(let names, let mtu, let hasIPv6):
-            backlog.keptFor = names.map { network.backlogEntry(for: $0, isBound: true) }
+            backlog.keptFor = network.addingSidecars(to: names.map { network.backlogEntry(for: $0, isBound: true) })
             backlog.keptMTU = mtu
             result.keptFor = names
             if !hasIPv6 { result.ipv6Subnet = nil }
@@ -144,10 +144,9 @@ struct NetworkCommand: ParsableCommand {
             }
         }
         result.toRecreate = containers.filter(\.isBound).map(\.name)
-        let earlier = NetworkBacklog(beside: options.database)?.runningOutside(lease.subnet) ?? []
         backlog.disconnected =
-            earlier.filter { old in !containers.contains { $0.name == old.name } }
-            + containers.map { network.backlogEntry(for: $0.name, isBound: $0.isBound) }
+            stillBound(on: network)
+            + network.addingSidecars(to: containers.map { network.backlogEntry(for: $0.name, isBound: $0.isBound) })
         containers.removeAll(where: \.isBound)
         if dryRun {
             for note in recreationNotes(backlog) { Console.note(note) }
@@ -190,6 +189,14 @@ struct NetworkCommand: ParsableCommand {
                     + "recreate containers that need their --mac-address")
         }
         return Outcome(result: result, notes: notes, hasUnconnected: !containers.isEmpty, hasNextSteps: true)
+    }
+
+    /// The containers that an earlier run has left to be recreated, and that still exist. Docker starts a stopped one
+    /// without the network.
+    private func stillBound(on network: RuntimeNetwork) -> [NetworkBacklog.Container] {
+        (NetworkBacklog(beside: options.database)?.disconnected ?? []).filter { container in
+            container.isBound && !network.backlogEntry(for: container.id, isBound: true).id.isEmpty
+        }
     }
 
     private func recreationNotes(_ backlog: NetworkBacklog) -> [String] {

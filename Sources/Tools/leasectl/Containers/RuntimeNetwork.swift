@@ -248,6 +248,17 @@ struct RuntimeNetwork {
         ProgramVersion(in: try runtime.serverVersion()).map { $0 >= ProgramVersion(24, 0, 7) } ?? true
     }
 
+    /// These containers and their sidecars, which use a bound one's network stack and must be recreated with it.
+    func addingSidecars(to containers: [NetworkBacklog.Container]) -> [NetworkBacklog.Container] {
+        let modes = containers.filter(\.isBound).flatMap { ["container:\($0.id)", "container:\($0.name)"] }
+        guard !modes.isEmpty, let running = try? runtime.run(["ps", "--quiet"]) else { return containers }
+        let question = ["inspect", "--format", "{{.HostConfig.NetworkMode}} {{.Name}}"]
+        let answer = (try? runtime.run(question + running.split(separator: "\n").map(String.init))) ?? ""
+        let sidecars = answer.split(separator: "\n").map { $0.split(separator: " /").map(String.init) }
+            .filter { $0.count == 2 && modes.contains($0[0]) }
+        return containers + sidecars.map { backlogEntry(for: $0[1], isBound: true) }
+    }
+
     /// What `status` needs to know about a container.
     func backlogEntry(for name: String, isBound: Bool) -> NetworkBacklog.Container {
         let text = (try? runtime.run(["container", "inspect", name])) ?? ""

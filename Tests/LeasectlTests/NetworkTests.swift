@@ -1,4 +1,5 @@
 import ControlAPI
+import Dispatch
 import Glibc
 import Testing
 
@@ -37,7 +38,7 @@ import Testing
         try LeasectlRun(
             ["--database", "\(folder)/felt.db", "network", "docker", "--subnet-file", "\(folder)/subnet.env"]
                 + (arguments.contains("--daemon-file") ? [] : ["--daemon-file", "\(folder)/none.json"]) + arguments,
-            environment: ["PATH": folder + path])
+            environment: ["PATH": folder + path, "DOCKER_HOST": "unix://\(folder)/docker.sock"])
     }
 
     private static let noNetwork = "'network inspect') echo 'Error: No such network: felt' >&2; exit 1;;"
@@ -59,6 +60,29 @@ import Testing
         #expect(!read("calls").contains("create"))
         try docker("\(Self.noNetwork)\ninfo*) echo '{}';;")
         #expect(try run(["--print"]).output.contains("gateway_mode") == false)
+    }
+
+    @Test(arguments: ["local", "remote"])
+    func `if an old client omits the firewall backend, its own daemon's socket tells`(daemon: String) throws {
+        let address = try #require(UnixSocketAddress(path: "\(folder)/docker.sock"))
+        let listener = socket(AF_UNIX, Int32(SOCK_STREAM.rawValue | SOCK_CLOEXEC.rawValue), 0)
+        defer { close(listener) }
+        let bound = address.withPointer { bind(listener, $0, $1) }
+        try #require(bound == 0)
+        try #require(listen(listener, 1) == 0)
+        DispatchQueue(label: "dockerd").async {
+            let client = accept(listener, nil, nil)
+            defer { close(client) }
+            var request = [UInt8](repeating: 0, count: 1_024)
+            let answer = "HTTP/1.0 200 OK\r\n\r\n" + #"{"ID": "local", "FirewallBackend": {"Driver": "nftables"}}"#
+            _ = recv(client, &request, 1_024, 0)
+            _ = send(client, answer, answer.utf8.count, Int32(MSG_NOSIGNAL))
+            shutdown(client, Int32(SHUT_RDWR))
+        }
+        try docker(Self.noNetwork + #"info*) echo '{"ID":"\#(daemon)"}';;"#)
+        let shown = try run(["--print"])
+        #expect(shown.status == 0, "\(shown)")
+        #expect(shown.output.contains("nat-unprotected") == (daemon == "local"))
     }
 
     @Test(arguments: [false, true], [false, true])

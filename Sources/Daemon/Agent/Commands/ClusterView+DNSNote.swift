@@ -12,7 +12,8 @@ extension ClusterView {
             NameLabel(machine: listed) != NameLabel(machine: record.name)
         else { return nil }
         let dnsName = NameLabel(machine: listed).map { "still has the DNS name \($0).\(suffix)" } ?? "has no DNS name"
-        let fact = "\(label(of: record.nodeID)) \(dnsName)"
+        let containers = NameLabel(machine: record.name).map { " (its containers are now NAME.\($0).\(suffix))" }
+        let fact = "\(label(of: record.nodeID)) \(dnsName)\(containers ?? "")"
         let names = RosterNames(roster)
         if names.isFree(record.name, for: record.nodeID) {
             // A running admin lists the name in a moment.

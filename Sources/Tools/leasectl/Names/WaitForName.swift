@@ -63,10 +63,10 @@ struct WaitForName: ParsableCommand {
             files.diverted.flatMap { NameQuery(kind, of: name, to: "127.0.0.1", port: $0.port)?.findsRecord() }
         }
         guard let hasIPv4 = finds(.address) else {
-            return "\(instance.nameServerUnit) does not answer; see `leasectl doctor`"
+            return "\(instance.nameServerUnit) does not answer yet; it needs feltd, which needs a network address"
         }
         guard hasIPv4 || finds(.ipv6Address) == true else {
-            return "this machine knows no such name; see `leasectl names`"
+            return "the name is unknown, or its machine has not been reached yet; see `leasectl names`"
         }
         // Unlike getaddrinfo(3), a program can be given a time limit.
         let lookup = try? ChildProcess.run(["getent", "hosts", "--", name + "."], limit: .seconds(10))

@@ -47,6 +47,7 @@ extension Integration {
             var limits: [String: Int] = [:]
             for (name, unit) in try SystemdUnit.services() {
                 #expect(!(unit["Wants"] + unit["After"]).joined().contains("network-online"), "\(name)")
+                #expect(!(unit["Wants"] + unit["Requires"]).joined().contains("felt-wait"), "\(name)")
                 guard unit["Type"] != [] else { continue }
                 let seconds = try #require(Int(unit["TimeoutStartSec"].joined()), "\(name)")
                 limits[name] = seconds
@@ -54,6 +55,9 @@ extension Integration {
             let guardLimit = try #require(limits["felt-guard.service"])
             let daemonLimit = try #require(limits["feltd.service"])
             #expect(guardLimit + daemonLimit <= 30)
+            // Only the owner's units pull this one in.
+            #expect(try SystemdUnit("felt-wait@.service")["WantedBy"] == [])
+            limits["felt-wait@.service"] = nil
             #expect(limits.values.allSatisfy { $0 <= 30 })
         }
 

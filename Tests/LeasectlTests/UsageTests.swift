@@ -18,7 +18,7 @@ import Testing
         (["key", "remove"], ["b53ae5d6"]), (["backup"], ["/tmp/felt-none/copy.db"]), (["export"], ["/tmp/felt-none/x"]),
         (["import"], ["/tmp/felt-none/x"]), (["db", "check"], []), (["cleanup"], []), (["docker-opts"], []),
         (["network"], ["docker"]), (["version"], []), (["names", "list"], ["db"]), (["names", "serve"], []),
-        (["names", "watch"], ["cni"]),
+        (["names", "watch"], ["cni"]), (["names", "wait"], ["db"]),
         (["access", "show"], []), (["access", "enable"], []), (["access", "recover"], ["-"]),
         (["access", "recovery-line"], []), (["access", "apply"], ["/dev/null"]), (["access", "export"], []),
         (["invite", "create"], []), (["invite", "cancel"], ["b53ae5d6"]), (["node", "remove"], ["alpha"]),
@@ -58,7 +58,7 @@ import Testing
     private static let reading: Set = [
         "list", "ping", "members", "status", "graph", "top", "trace", "routes", "explain", "events", "token",
         "key list", "db check", "version", "names list", "names serve", "names watch", "access show", "device list",
-        "client list", "access export", "alert",
+        "client list", "access export", "alert", "names wait",
     ]
     /// Commands that begin something which other nodes finish.
     private static let waiting: Set = [

@@ -74,6 +74,8 @@ extension Integration {
                 stranger.letter("gateway", to: "\(subnet.base.advanced(by: 1))"),
                 stranger.letter("machine", to: node.address), near.namespace.letter("container", to: far.address),
             ]
+            // Until the machine has resolved the container's IPv6 address, no datagram for it would arrive in time.
+            try await far.exchanges(with: near)
             for isOn in [false, true] {
                 try node.setBridgeNetfilter(isOn)
                 try await expect(["machine", "container"], of: letters, at: boxes)

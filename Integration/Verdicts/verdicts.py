@@ -61,6 +61,9 @@ def play(setup: Setup, programs: Path, options: argparse.Namespace, edit: str = 
             flows = [Flow(taps, options.seed, number) for number in range(options.packets)]
             for flow in flows:
                 flow.play()
+                if setup.has_intruders:
+                    # Flows without ports share their entries, so an intruder's fate would change that of later flows.
+                    taps.forget_connections()
         growth = {name: count - before[name] for name, count in lab.counters().items()}
     compared = {name: growth[name] for name in growth if options.all_counters or name in DROP_REASONS}
     return Outcome(flows, compared, lab.reloaded)

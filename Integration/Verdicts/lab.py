@@ -128,7 +128,9 @@ class Lab(Namespaces):
         event = self.setup.event
         if event in (Event.UPLINK_RETURNS, Event.UPLINK_LOSES_ADDRESS):
             ip(self.machine, "link del br0" if event == Event.UPLINK_RETURNS else "addr flush dev br0")
-            wait_for(lambda: "br0 is still an uplink" if '"br0" goto' in self.run("nft list table ip felt") else "", 30)
+            wait_for(lambda: "" if '"eth1" goto' in self.run("nft list table ip felt") else "eth1 is no uplink", 30)
+            # The routes follow the new underlay, too.
+            time.sleep(1.5)
         elif event == Event.NETWORKS_COME_AND_GO:
             before = self.table_handles()
             for number in range(5):

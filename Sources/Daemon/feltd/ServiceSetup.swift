@@ -73,6 +73,9 @@ struct ServiceSetup {
         let problem = newcomer.problem(after)
         switch outcome {
         case .done: finish(try after.report.get() + (plan.isUnverified(after) ? unverifiedWarning : ""))
+        case .kept where after.state == .unanswered && plan.request.isJoining && plan.request.next.hasRemovedTokenKey:
+            let advice = "If the token is new, see \"A wrong key file\" on the manual's troubleshooting page"
+            throw StartFailure("\(problem) The token's key was removed on this machine. \(advice)")
         case .kept: throw StartFailure(newcomer.outlook(after))
         case .abandoned: throw StartFailure(abandonment(after: problem))
         case .takenBack where plan.triesKeyFile:

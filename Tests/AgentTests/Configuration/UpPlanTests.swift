@@ -220,6 +220,7 @@ import Testing
         Row("a key while metered peers are alive", [.keyFile], [.hubOfMeteredPeers], .refuses(status: 1)),
         Row("a key while the contact answers", [.keyFile], [.meteredSite], .refuses(status: 1)),
         Row("a key after leave", [.keyFile], [.silent], .refuses(status: 1)) { $0.next.hasLeft = true },
+        Row("the same in the old file", [.join], [.silent], .refuses(status: 1)) { $0.next.hasLeft = true },
         Row("a key beside a new token's", [.keyFile], [.silent], .refuses(status: 1)) { $0.next.mixesKeys = true },
     ].map { row in
         var row = row

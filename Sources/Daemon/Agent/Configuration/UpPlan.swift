@@ -140,7 +140,8 @@ package struct UpPlan: Sendable {
             if !isStored || request.isEdited { throw refusal(problem, isStored: isStored) }
         }
         let hasPeers = request.next.knowsPeers || before.isMember
-        triesKeyFile = request.changed.contains(.keyFile) && request.next.hasForeignKeyFile && hasPeers
+        let isNewFile = request.changed.contains(.keyFile) || request.next.hasLeft
+        triesKeyFile = isNewFile && request.next.hasForeignKeyFile && hasPeers
         if triesKeyFile, let obstacle = request.obstacleToForeignKey(before.status) {
             throw refusal("--key-file: \(obstacle)", isStored: false)
         }
@@ -167,6 +168,7 @@ package struct UpPlan: Sendable {
         if request.isEdited { restartReasons.append("apply the edited files") }
         if let release = request.newRelease { restartReasons.append("run release \(release)") }
         if let name = request.newName { restartReasons.append("call the machine \(name.shown), like its host") }
+        if triesKeyFile { otherChanges.append("keep the new key only if a member answers within a minute") }
         if !request.isEnabled { otherChanges.append("start feltd at each boot") }
         if request.isJoining, before.status?.state == .departed, !request.next.changesCluster {
             otherChanges.append("return to the cluster")

@@ -19,6 +19,7 @@ package struct Preflight: Sendable {
     /// Whether other keys would be in use beside the file's. A member that answered under one would adopt them all.
     var mixesKeys = false
     var hasLeft = false
+    package var hasRemovedTokenKey = false
     /// Whether the store holds another machine's record.
     var knowsPeers = false
     /// Whether root may open gossip's port, but the service may not.
@@ -46,6 +47,7 @@ package struct Preflight: Sendable {
             configuration, in: keys?.clusterID ?? state.clusterID, with: settings,
             port: state.own?.record?.record.endpoint.port, ties: ClusterTies(state, keys: keys))
         knowsPeers = !state.peers.isEmpty
+        if let keys, let token = configuration.token { hasRemovedTokenKey = keys.state.wasRemoved(token.key.id) }
         guard let keys, let path = configuration.keyFile, !InputFile.isStream(path),
             let list = try? KeyFile(path: path).load().keys
         else { return }

@@ -116,6 +116,21 @@ import Testing
         #expect(pass(9) == [])
     }
 
+    @Test func `a reboot of the last running peer is not reported with the others' outage`() {
+        cluster.liveness = [2: .unreachable, 3: .unreachable]
+        #expect(pass(2) == [])
+        cluster.liveness[4] = .unreachable
+        #expect(pass(1).count == 1)
+        #expect(!lastText.contains("shop4"))
+    }
+
+    @Test func `an all-clear has the machine's current name`() {
+        cluster.liveness[2] = .left
+        #expect(pass(3).count == 1)
+        cluster = WatchedCluster(fake: FakeCluster(size: 4) { "site\($0 + 1)" })
+        #expect(pass(3) == ["site2 recovered"])
+    }
+
     @Test func `a metered machine may be silent, and has time to find another contact`() {
         cluster.metered[4] = 9_000
         #expect(pass(60) == [])

@@ -18,7 +18,8 @@ import Testing
         #expect(run.status == 0)
         #expect(run.output.contains("shop2: does not answer (ignored)"))
         #expect(run.output.contains("was stopped) (ignored)"))
-        #expect(run.errors.contains("shop4 is listed, but not heard (ignored)"))
+        #expect(run.output.contains("shop4 is listed, but not heard (ignored)"))
+        #expect(run.errors == "")
         #expect(try status("--all --strict --ignore shop2 --ignore SHOP3:down").status == 5)
         #expect(try status("--all --strict --ignore shop2 --ignore SHOP3:down --ignore shop4").status == 0)
     }

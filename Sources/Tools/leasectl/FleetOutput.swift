@@ -112,10 +112,7 @@ struct FleetStatus {
             text(fleet, status, ignored, isWide: $0)
         }
         let counted = faults.filter { !ignored.covers($0) }
-        if isStrict, !faults.isEmpty {
-            let phrases = (counted + faults.filter(ignored.covers)).map { $0.sentence + ignored.mark(for: [$0]) }
-            Console.note("--strict: \(phrases.listed(8))")
-        }
+        if isStrict, !counted.isEmpty { Console.note("--strict: \(counted.map(\.sentence).listed(8))") }
         if counted.contains(where: { $0.fails || isStrict }) { throw ExitCode(Status.unhealthy) }
     }
 
@@ -162,6 +159,8 @@ struct FleetStatus {
             parts += [paths(of: report), text(fleet.faults(of: report.nodeID), among: all, ignored)]
         } else {
             parts.append(text(fleet.faults, among: all, ignored))
+            let unheard = all.filter { $0.isOnlyListed && ignored.covers($0) }
+            parts.append(unheard.map { "\($0.sentence.shown) (ignored)\n" }.joined())
         }
         if node == nil, let waiting = status.access?.waiting {
             let count = status.access?.waitingCount ?? waiting.count

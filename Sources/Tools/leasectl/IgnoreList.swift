@@ -41,7 +41,8 @@ struct IgnoreList {
             let nodeIDs = rule.machine.map { Self.machines(called: $0, in: fleet) }
             rules.append((nodeIDs, rule.code))
             guard let name = rule.machine, nodeIDs == [] else { continue }
-            let advice = Problem.all.contains { $0.code == name } ? "write :\(name)" : "it may have been removed"
+            var advice = Problem.all.contains { $0.code == name } ? "write :\(name)" : "it may have been removed"
+            if name.contains(",") { advice = "repeat --ignore for each machine" }
             notes.append("--ignore: no machine is called \(quoted(name)); \(advice)")
         }
     }

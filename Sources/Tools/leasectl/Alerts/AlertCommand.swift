@@ -38,7 +38,9 @@ struct AlertCommand: ParsableCommand {
     var stateFile: String? { stateDir.map { "\($0)/alerts.json" } }
 
     func run() throws {
-        guard sender != nil else { throw ControlError(.badRequest, "give a command with --run or in FELT_ALERT_RUN") }
+        guard sender != nil else {
+            throw ControlError(.badRequest, "give --run, or set FELT_ALERT_RUN; the service reads /etc/felt/alert.env")
+        }
         guard after <= 30 * 86_400 else { throw ControlError(.badRequest, "--after must be at most 30d") }
         guard stateDir != "" else { throw ControlError(.badRequest, "--state-dir is empty; name a directory") }
         guard [.table, .json, .jsonl].contains(options.output) else {

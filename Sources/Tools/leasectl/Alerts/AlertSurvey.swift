@@ -50,7 +50,7 @@ struct AlertSurvey {
 
     /// Whether a metered machine may only be slow to notice that its contact has failed or restarted.
     func mayBeResting(_ fault: MachineFault) -> Bool {
-        guard fault.isSilence, row(of: fault)?.path?.metered == true else { return false }
+        guard fault.isSilence, isMetered(fault) else { return false }
         return fault.problem == .unanswered || own?.uptimeSeconds ?? 0 < 300
     }
 
@@ -63,6 +63,16 @@ struct AlertSurvey {
         // A feltd that is still joining knows no members.
         guard ends.count == fault.machines.count else { return own?.ready == true ? .expired : nil }
         return ends.allSatisfy { heard.contains($0.nodeID) && !$0.mayHide(fault) } ? .recovered : nil
+    }
+
+    func isMetered(_ fault: MachineFault) -> Bool { row(of: fault)?.path?.metered == true }
+
+    /// The machines under their current names.
+    func renamed(_ machines: [MachineFault.Machine]) -> [MachineFault.Machine] {
+        machines.map { machine in
+            guard let row = rows[machine.nodeID], row.liveness != .banned else { return machine }
+            return MachineFault.Machine(node: row.label, nodeID: row.nodeID)
+        }
     }
 
     private func row(of fault: MachineFault) -> MachineRow? { fault.nodeIDs.first.flatMap { rows[$0] } }

@@ -56,7 +56,7 @@ struct AlertTracker: Codable, Equatable {
         var due = Self.due(begun, maxDelay: 1)
         if let lost = due.compactMap({ entries[$0.key] }).first(where: \.fault.isSilence) {
             // If all peers are lost, the metered ones would otherwise follow in a second message.
-            for fault in survey.lostPeers where entries[fault.key]?.isOpen != true {
+            for fault in survey.lostPeers where survey.isMetered(fault) && entries[fault.key]?.isOpen != true {
                 guard !due.contains(where: { $0.key == fault.key }) else { continue }
                 entries[fault.key] = Entry(fault: fault, since: lost.since, returns: entries[fault.key]?.returns)
                 due.append(Candidate(key: fault.key, event: .began, minutesLeft: 0))
@@ -90,9 +90,10 @@ struct AlertTracker: Codable, Equatable {
         }
         let mayReturn = entry.returns != nil && entry.absences < Self.memory
         guard entry.isOpen || mayReturn else { return nil }
-        let doubled = wait << min(entry.returns ?? 0, Self.maxDoublings)
+        let doubled = event == .recovered ? wait << min(entry.returns ?? 0, Self.maxDoublings) : wait
         let minutesLeft = max(wait, min(doubled, Self.maxWait)) - Int(entry.absences)
         if entry.absences < .max { entry.absences += 1 }
+        entry.fault.machines = survey.renamed(entry.fault.machines)
         entry.sightings = 0
         entry.until = entry.until ?? time
         entries[key] = entry

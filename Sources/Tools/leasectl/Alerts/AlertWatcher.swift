@@ -34,6 +34,7 @@ struct AlertWatcher {
     func test() throws {
         let name = try checkedName()
         if name == nil { Console.note("feltd does not answer, so the cluster cannot be watched now") }
+        if name != nil { IgnoreList(rules, in: settings.options.fleet(stored: nil)).notes.forEach(Console.note) }
         let message = AlertMessage(testFrom: name ?? ProcessInfo.processInfo.hostName)
         try settings.sender?.run(input: try input(for: message), showsOutput: true)
         try settings.heartbeat?.run(showsOutput: true)

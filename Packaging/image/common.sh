@@ -8,7 +8,8 @@ replaced_variable=/etc/felt/replaced-variable
 marker=/run/felt/image
 # In feltd's container: the process ID of felt-supervisor, and a file that asks it to restart feltd.
 supervisor=/run/supervisor.pid restart_request=/run/restart
-other_feltd="another feltd runs on this host, probably the package's. Uninstall either the package or the image"
+other_feltd="another feltd runs on this host, probably the package's. Uninstall the image,"
+other_feltd+=" or uninstall the package and run \`docker compose restart\`"
 
 fail() { # status, message
     echo "${0##*/}: $2" >&2

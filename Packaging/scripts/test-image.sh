@@ -360,6 +360,8 @@ part_join() {
 # MARK: Mistakes
 
 has_logged() { nas 'docker logs felt 2>&1' | grep "$1"; }
+set_variables() { quietly nas "$* docker compose up -d"; }
+refuses_paste() { refuses 1 "cd /srv/felt; TOKEN=$1; $(block "$page" "image paste")"; } # token
 has_network() { on 1 'docker network inspect felt'; }
 expect_uninstalled() {
     follow uninstall
@@ -373,7 +375,7 @@ start_beside_package() { # token
     quietly on 1 'feltd up'
     foreign=$(on 1 'leasectl token')
     refuses 1 'cd /srv/felt; docker compose run --rm host check'
-    follow paste "TOKEN=$1"
+    refuses_paste "$1"
     until_true has_logged "another feltd"
     refuses 1 "echo $1 | docker exec -i felt felt-setup join"
     refuses 1 'docker exec felt felt-health'
@@ -388,13 +390,13 @@ start_beside_package() { # token
 use_wrong_tokens() { # token
     refuses 1 "echo $foreign | docker exec -i felt felt-setup join"
     grep -q "another cluster" "$work/refused"
-    follow paste "TOKEN=${1::40}"
+    refuses_paste "${1::40}"
     until_true has_logged "Not using FELTD_JOIN.*damaged"
     until_true leasectl status
     # 0.4 stored such a token, and named the lock if the file existed.
     nas "docker exec felt sh -c 'umask 077; echo $foreign >/etc/felt/token'
         touch /run/xtables.lock; echo FELT_XTABLES_LOCK=/run/xtables.lock >.env"
-    follow paste "TOKEN=$foreign"
+    refuses_paste "$foreign"
     restart_machine
     expect_working "a member boots with a foreign token in its file and in its variable"
     quietly has_logged "Not using FELTD_JOIN.*another cluster"
@@ -424,10 +426,10 @@ part_mistakes() {
     token=$(on 2 'leasectl token')
     start_beside_package "$token"
 
-    follow paste "TOKEN=$foreign"
+    set_variables "FELTD_JOIN=$foreign"
     until_true nas 'docker exec felt test -e /var/lib/felt/keys'
     expect_uninstalled
-    follow paste "export FELTD_VNI=7; TOKEN=$token"
+    set_variables "FELTD_VNI=7 FELTD_JOIN=$token"
     until_true has_logged contradict
     refuses 1 'docker exec felt felt-setup create'
     expect_uninstalled
@@ -447,6 +449,7 @@ part_mistakes() {
     known=$(identity)
     follow backup
     quietly nas 'docker compose down -v'
+    (follow backup 'set +e') 2>/dev/null && fail "a backup has succeeded without a container"
     follow restore
     expect_working "a backup undoes the loss of the volumes"
     [ "$(identity)" = "$known" ] || fail "the identity has changed"
@@ -460,7 +463,7 @@ part_mistakes() {
     until_true has_network
     quietly on 1 'docker restart felt'
     until_true leasectl status --all
-    quietly has_logged "no longer needs"
+    quietly has_logged "used up"
     quietly on 1 'docker compose --project-directory /srv/felt stop; docker network rm felt'
     expect_uninstalled
     step "a member starts with its used invitation, and uninstalling needs neither feltd nor the network"

@@ -181,7 +181,9 @@ extension Integration {
             _ = try notes(of: proxy)
             try await keepCalling(for: .seconds(8))
 
-            #expect(try notes(of: database).contains("lets tcp/7000 pass between containers here and on n3"))
+            let chosen = try notes(of: database)
+            // doctor asks the peers in the order of their random IDs, and names n3 only if another has failed first.
+            #expect(chosen.contains(/lets tcp\/7000 pass between containers( here and on n3)?; inet mine c/))
             #expect(try !exposed.pods[0].call(database.pods[0]).lines.isEmpty)
             #expect(try !distant.pods[0].call(exposed.pods[0]).lines.isEmpty)
             #expect(try notes(of: exposed).contains("only on plain routes, and `feltd up --no-plain-routes`"))

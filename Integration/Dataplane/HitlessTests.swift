@@ -42,6 +42,8 @@ extension Integration {
             let node = lab.nodes[1]
             let put = "the traffic rules have been put in place"
             try await waitUntil("the rules are there") { node.log.contains(put) ? nil : "nothing in the log" }
+            _ = try node.addPod()
+            try await waitUntil("the pod's bridge is trusted", trafficRules(of: node)) { $0.contains(#"{ "cni0" }"#) }
             for way in Restart.allCases {
                 let rules = try trafficRules(of: node)
                 let before = node.log.ranges(of: put).count

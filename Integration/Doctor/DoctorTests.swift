@@ -172,11 +172,11 @@ extension Integration {
                     "iptables -t raw -A PREROUTING -d \(pod.address) ! -i cni0 -j DROP", "ip raw PREROUTING",
                     "iifname != \"cni0\" ip daddr \(pod.address) drop"
                 ),
-                // dockerd --firewall-backend=nftables: one chain for each bridge, reached through a verdict map.
+                // One chain for each bridge, reached through a verdict map.
                 (
                     """
                     nft -f - <<'END'
-                    table ip docker-bridges {
+                    table ip bridges {
                         map filter-forward-in-jumps {
                             type ifname : verdict
                             elements = { "cni0" : jump filter-forward-in__cni0 }
@@ -192,7 +192,7 @@ extension Integration {
                         }
                     }
                     END
-                    """, "ip docker-bridges filter-forward-in__cni0", "UNPUBLISHED PORT DROP"
+                    """, "ip bridges filter-forward-in__cni0", "UNPUBLISHED PORT DROP"
                 ),
                 (
                     """

@@ -57,7 +57,7 @@ for machine in 1 2; do
         tar -C /usr -c bin/busybox |
             docker import --change "CMD [\"busybox\", \"httpd\", \"-f\", \"-p8080\", \"-h/bin\"]" \
                 --change "STOPSIGNAL SIGKILL" - busybox >/dev/null
-        for image in my-blog redis; do docker tag busybox $image; done'
+        docker tag busybox my-blog; docker tag busybox redis'
 done
 on 1 'grep PRETTY_NAME /etc/os-release; docker --version; docker compose version'
 

@@ -30,7 +30,8 @@ import Testing
 
     @Test func `a name of this machine is resolved, and an unknown name gives no address`() async throws {
         let local = await Resolver.resolve(try HostPort(parsing: "localhost:5"), defaultPort: 8473)
-        #expect(local.map(\.description) == ["127.0.0.1:5"])
+        // Most machines also give localhost the IPv6 address.
+        #expect(local.map(\.description).filter { $0 != "[::1]:5" } == ["127.0.0.1:5"])
         // This is too long for a DNS label, so it is refused without a query.
         let unknown = await Resolver.resolve(try HostPort(parsing: String(repeating: "x", count: 70)), defaultPort: 1)
         #expect(unknown == [])

@@ -90,7 +90,8 @@ struct TableContents: Equatable {
     private func definition(of table: String) -> String {
         var lines = ["table \(family) \(table) {"] + counters.map { "counter \($0) { }" }
         lines += sets.map { $0.declaration(in: ipFamily ?? .v4) }
-        if listsBridges { lines.append("set \(TrustedBridges.set) { type ifname; }") }
+        // With `type ifname`, nft 1.1.3 writes a set on which an older nft or firewalld crashes.
+        if listsBridges { lines.append("set \(TrustedBridges.set) { typeof iifname; }") }
         for chain in chains {
             lines.append("chain \(chain.name) {")
             if let hook = chain.hook { lines.append("    type \(hook); policy accept;") }

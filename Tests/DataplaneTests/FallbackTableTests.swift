@@ -68,7 +68,8 @@ import Testing
                 // Only nft remembers how a set was declared.
                 let type = family == .v4 ? "ipv4_addr" : "ipv6_addr"
                 let byNFT = try shell("nft list ruleset").replacing(
-                    "typeof \(family.keyword) saddr", with: "type \(type)")
+                    "typeof \(family.keyword) saddr", with: "type \(type)"
+                ).replacing("typeof iifname", with: "type ifname")
                 try contents.write(as: "felt", bridges: ["br-0123456789ab"]) { _ in [] }
                 let byNetlink = try shell("nft list ruleset")
                 let difference = byNetlink.split(separator: "\n").difference(from: byNFT.split(separator: "\n"))

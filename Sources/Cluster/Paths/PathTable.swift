@@ -471,7 +471,8 @@ package struct PathTable: Sendable {
     private mutating func review(_ now: Instant) {
         nextReview = nil
         lastReview = now
-        for (node, peer) in peers.all where peer.isLive && (peer.isLost || !isPlain(peer)) {
+        let doubtful = peers.all.filter { $0.value.isLive && ($0.value.isLost || !isPlain($0.value)) }
+        for (node, peer) in doubtful.sorted(by: { $0.key < $1.key }) {
             if peer.worksDirectly, peer.published.isBehindNAT, checks[node]?.isAwake == true,
                 let relay = nextRelays(for: node, peer).first
             {
@@ -744,9 +745,8 @@ package struct PathTable: Sendable {
         guard path.endpoint != nil else { return loseRelay(node, now) }
         // Restarts the searches that lack a relay, because this peer may be one.
         guard relays.add(node), previous.isLost || relays.reached.count <= Self.relaysPerRound else { return }
-        for (other, waiting) in searches where waiting.round == 0 && peers[other]?.needsRelay == true {
-            search(for: other, now)
-        }
+        let waiting = searches.filter { $0.value.round == 0 && peers[$0.key]?.needsRelay == true }
+        for other in waiting.keys.sorted() { search(for: other, now) }
     }
 
     /// A datagram on another path than the one in use suggests that the peer has moved, or has found a better path.

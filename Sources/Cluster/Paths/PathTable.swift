@@ -111,6 +111,7 @@ package struct PathTable: Sendable {
     private var lastReview: Instant?
     /// Collected while an input is handled.
     private var effects: [Effect] = []
+    private var shadow: Shadow.PathTable
 
     private static let reviewPause = Duration.seconds(1)
     private static let sourcePause = Duration.milliseconds(250)
@@ -126,6 +127,7 @@ package struct PathTable: Sendable {
         identity: LeaseLedger.Identity, verify: @escaping SignatureCheck, seed: UInt64,
         movedPorts: [Endpoint: UInt16] = [:]
     ) {
+        shadow = Shadow.PathTable(identity: identity, verify: verify, seed: seed, movedPorts: movedPorts)
         ports = SourcePorts(moved: movedPorts)
         self.identity = identity
         self.verify = verify
@@ -182,6 +184,8 @@ package struct PathTable: Sendable {
             challenges.noteDelay(delay, at: now)
         case .tick: advance(now)
         }
+        let expected = shadow.handle(input, at: now)
+        shadow.compare(with: self, effects, expected: expected, random: random, now)
         defer { effects = [] }
         return effects
     }
@@ -221,12 +225,15 @@ package struct PathTable: Sendable {
         ports.remove(node)
         loseRelay(node, now)
         keepalives.forgetBeacon(of: node)
+        let expected = shadow.remove(node, at: now)
+        shadow.compare(with: self, effects, expected: expected, random: random, now)
         defer { effects = [] }
         return effects
     }
 
     /// Takes over the peers of a cluster that has been running for a long time. For simulations.
     package mutating func join(_ peers: OverlayDictionary<NodeID, PathTableRow>) {
+        shadow.join(peers)
         self.peers = peers
         self.peers[identity.nodeID] = nil
     }

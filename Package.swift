@@ -173,6 +173,7 @@ let package = Package(
 
         .testTarget(name: "AddressingTests", dependencies: ["Addressing", "NetworkTestSupport"]),
         .testTarget(name: "LeaseLedgerTests", dependencies: ["LeaseLedger", "Addressing"]),
+        .testTarget(name: "PathsTests", dependencies: ["Paths", "LeaseLedger", "Addressing"]),
         .testTarget(name: "DataPathTests", dependencies: ["DataPath", "LeaseLedger", "Addressing"]),
         .testTarget(
             name: "GossipTests",

@@ -95,21 +95,23 @@ package struct Gossip: Sendable {
     // MARK: Paths
 
     /// How a peer is reached. Nil if it is not a member.
-    package func path(to node: NodeID, at now: Instant) -> PathStatus? { storage.parts.paths.status(of: node, at: now) }
+    package func path(to node: NodeID, at now: Instant) -> PathStatus? {
+        storage.parts.paths.peers.status(of: node, at: now)
+    }
     /// Grows when `path(to:)` changes without a `pathChanged`, other than by the age of a proof.
-    package var minorPathChanges: UInt64 { storage.parts.paths.minorChanges }
+    package var minorPathChanges: UInt64 { storage.parts.paths.peers.minorChanges }
     /// The peers whose paths have had such a change since `minorPathChanges` had this value.
     package func peersWithMinorChanges(since count: UInt64) -> [NodeID] {
-        storage.parts.paths.peersWithMinorChanges(since: count)
+        storage.parts.paths.peers.peersWithMinorChanges(since: count)
     }
     package func worksDirectly(_ node: NodeID) -> Bool {
-        storage.parts.paths.works(node) && storage.parts.paths.destination(of: node)?.forwarding == nil
+        storage.parts.paths.peers.works(node) && storage.parts.paths.peers.destination(of: node)?.forwarding == nil
     }
-    package func roundTrip(to node: NodeID) -> RoundTrip { storage.parts.paths.roundTrip(to: node) }
+    package func roundTrip(to node: NodeID) -> RoundTrip { storage.parts.paths.peers.roundTrip(to: node) }
     /// The translated endpoints at which peers see this node, the latest first.
-    package var observedEndpoints: [Endpoint] { storage.parts.paths.observedEndpoints }
+    package var observedEndpoints: [Endpoint] { storage.parts.paths.peers.observedEndpoints }
     /// The endpoints that searches have found. With them, a restart needs no third member to find its peers.
-    package var pathsToStore: [NodeID: Endpoint] { storage.parts.paths.foundEndpoints }
+    package var pathsToStore: [NodeID: Endpoint] { storage.parts.paths.peers.foundEndpoints }
     /// For each of these endpoints, the kernel has to swap gossip's source port with this one.
     package var movedPorts: [Endpoint: UInt16] { storage.parts.paths.movedPorts }
 }

@@ -123,7 +123,7 @@ struct GossipParts: ~Copyable, Sendable {
     var contact: NodeID? { metered.contact }
     var checkInSituation: CheckIns.Situation? {
         guard let table = ledger?.table else { return nil }
-        return CheckIns.Situation(of: nodeID, table, detector, paths, joiner)
+        return CheckIns.Situation(of: nodeID, table, detector, paths.peers, joiner)
     }
     var counters: [GossipCounter: UInt64] {
         let parts = [detector.counters, sync.counters, inbox.counters, verifier.counters, writer.counters]
@@ -135,7 +135,7 @@ struct GossipParts: ~Copyable, Sendable {
     private var audience: Int { max(0, liveCount - detector.unwatchedCount) }
     /// False if a metered uplink lies between the two nodes.
     private func isWatched(_ node: NodeID) -> Bool { members[node]?.isWatched != false }
-    private func roundTrip(to node: NodeID) -> RoundTrip { paths.roundTrip(to: node) }
+    private func roundTrip(to node: NodeID) -> RoundTrip { paths.peers.roundTrip(to: node) }
 
     // MARK: Inputs
 
@@ -169,7 +169,7 @@ struct GossipParts: ~Copyable, Sendable {
         case .avoidPaths(let paths, let node): feedPaths(.avoid(paths, node), now)
         case .activity(let activity, let node):
             feedPaths(.activity(activity, of: node), now)
-            feedDetector(.policy(node, paths.policy(for: node)), now)
+            feedDetector(.policy(node, paths.peers.policy(for: node)), now)
             if activity == .woken { metered.needContact(now) }
         case .request(let request, let peer, let number): ask(request, number: number, of: peer, now)
         case .report(let report): budget.setReport(report)
@@ -200,7 +200,7 @@ struct GossipParts: ~Copyable, Sendable {
         let seedChecks = joiner.checkSeeds(detector, now, using: &random)
         if contact == nil { carryOut(seedChecks, now) }
         if metered.isCheckInDue(now), let situation = checkInSituation {
-            carryOut(metered.checkIn(situation, paths, now, using: &random), now)
+            carryOut(metered.checkIn(situation, paths.peers, now, using: &random), now)
         }
         for node in relay.failingTargets(now) where !isWatched(node) {
             feedDetector(.unanswered(node), now)
@@ -404,7 +404,7 @@ struct GossipParts: ~Copyable, Sendable {
         case .show(let entries, let endpoint): send([.view(entries)], to: endpoint, piggyback: false)
         case .reprobed(let node):
             if node != contact { feedPaths(.reprobed(node), now) }
-            guard !isSynchronised, isWatched(node), let destination = paths.destination(of: node) else { break }
+            guard !isSynchronised, isWatched(node), let destination = paths.peers.destination(of: node) else { break }
             sendJoinRequest(to: destination)
         case .spread(let node):
             broadcasts.add(.liveness(node), now)
@@ -459,7 +459,8 @@ struct GossipParts: ~Copyable, Sendable {
     }
 
     private mutating func showPath(to node: NodeID, _ now: Instant) {
-        feedDetector(.path(node, works: paths.works(node), isNear: paths.isNear(node), roundTrip(to: node)), now)
+        feedDetector(
+            .path(node, works: paths.peers.works(node), isNear: paths.peers.isNear(node), roundTrip(to: node)), now)
     }
 
     private mutating func carryOut(_ wanted: [TableSync.Effect], _ now: Instant) {
@@ -573,7 +574,7 @@ struct GossipParts: ~Copyable, Sendable {
             case .move(let node, let subnet):
                 send(.command(.pin(subnet), dryRun: false), number: random.next(), to: node, now)
             case .show: if let shown = access?.shown { feedLedger(.access(shown), now) }
-            case .spread(let toAll): rosterOffers.spread(toAll: toAll, access, ledger, &detector, paths, metered)
+            case .spread(let toAll): rosterOffers.spread(toAll: toAll, access, ledger, &detector, paths.peers, metered)
             case .applied(let previous, let source):
                 effects.append(.rosterChanged(previous: previous))
                 if let authority = access?.authority { feedLedger(.authority(authority), now) }
@@ -624,7 +625,9 @@ struct GossipParts: ~Copyable, Sendable {
             // It keeps its header, so the target's replay window covers both paths.
             guard case .accepted = admission(of: header, now) else { return }
             if isFirstHop { feedPaths(.heard(header.sender, from: source), now) }
-            guard let endpoint = paths.nextHop(to: target, for: header.sender, at: incoming.source) else { return }
+            guard let endpoint = paths.peers.nextHop(to: target, for: header.sender, at: incoming.source) else {
+                return
+            }
             counted[.datagramsForwarded, default: 0] += 1
             emit(incoming.bytes, to: endpoint)
         }
@@ -794,7 +797,7 @@ struct GossipParts: ~Copyable, Sendable {
 
     private mutating func answer(ping sequence: UInt32, of sender: NodeID, at source: Destination) {
         let acknowledgement = GossipMessage.acknowledgement(sequence: sequence, tableHash: tableHash)
-        guard let roll = MeteredLinks.roll(for: sender, at: source, ledger, detector, paths) else {
+        guard let roll = MeteredLinks.roll(for: sender, at: source, ledger, detector, paths.peers) else {
             return send([acknowledgement], to: source, piggyback: members[sender]?.isWatched == true)
         }
         sendAll([acknowledgement, .roll(roll)] + exchange.digests.map(GossipMessage.document), to: source)
@@ -1030,7 +1033,7 @@ struct GossipParts: ~Copyable, Sendable {
         let slack = massStart.slack(now, members: liveCount)
         let isWaiting = ledger?.waitsForAcknowledgements == true
         guard acknowledgements.isReminderDue(isWaiting: isWaiting, slack: slack, now) else { return }
-        feedLedger(.answerTime(Acknowledgements.answerTime(detector.live.map(paths.roundTrip))), now)
+        feedLedger(.answerTime(Acknowledgements.answerTime(detector.live.map(paths.peers.roundTrip))), now)
         guard let ledger, let own = ownRecord else { return }
         for node in ledger.unacknowledgedPeers.sorted() where acknowledgements.isOverdue(roundTrip(to: node), now) {
             send([own], to: node, piggyback: false)
@@ -1085,7 +1088,7 @@ struct GossipParts: ~Copyable, Sendable {
     }
 
     private mutating func send(_ messages: [GossipMessage], to member: NodeID, piggyback: Bool = true) {
-        guard let destination = paths.destination(of: member) else { return }
+        guard let destination = paths.peers.destination(of: member) else { return }
         send(messages, to: destination, piggyback: piggyback && isWatched(member))
     }
 
@@ -1099,16 +1102,16 @@ struct GossipParts: ~Copyable, Sendable {
     }
 
     private mutating func send(_ bodies: some Sequence<ByteWriter>, to member: NodeID) {
-        guard let destination = paths.destination(of: member) else { return }
+        guard let destination = paths.peers.destination(of: member) else { return }
         for body in bodies { sendDatagram(body, to: destination) }
     }
 
     private mutating func sendForSync(_ messages: [GossipMessage], to peer: NodeID, _ now: Instant) {
-        if let destination = metered.destination(of: peer, paths, now) { sendAll(messages, to: destination) }
+        if let destination = metered.destination(of: peer, paths.peers, now) { sendAll(messages, to: destination) }
     }
 
     private mutating func send(_ parcel: Outboxes.Parcel, _ now: Instant) {
-        guard let destination = paths.destination(of: parcel.receiver) else { return }
+        guard let destination = paths.peers.destination(of: parcel.receiver) else { return }
         let messages = parcel.items.compactMap { item -> GossipMessage? in
             switch item {
             case .update(let update): message(of: update)

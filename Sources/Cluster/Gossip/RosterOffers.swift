@@ -22,7 +22,7 @@ struct RosterOffers: Sendable {
     /// Adds the members that are offered a new roster: all live ones, or a few and those across a metered uplink.
     mutating func spread(
         toAll: Bool, _ access: AccessKeeper?, _ ledger: LeaseLedger?, _ detector: inout FailureDetector,
-        _ paths: PathTable, _ metered: MeteredLinks
+        _ paths: PeerPaths, _ metered: MeteredLinks
     ) {
         let fanout = 4 + Int.bitWidth - (ledger?.live.count ?? 0).leadingZeroBitCount
         let nodes = toAll ? detector.live : detector.randomLive(fanout) + metered.partners(detector)

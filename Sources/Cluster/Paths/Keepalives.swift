@@ -26,13 +26,11 @@ struct Keepalives: Sendable {
 
     mutating func forgetBeacon(of node: NodeID) { senders = senders.filter { $0.value != node } }
 
-    mutating func sendRound(
-        to peers: PathTable.Rows, _ findings: [NodeID: PathTableRow.Findings], _ surroundings: Surroundings,
-        _ now: Instant
-    ) -> [PathTable.Effect] {
+    mutating func sendRound(to peers: PeerPaths, _ now: Instant) -> [PathTable.Effect] {
+        let (surroundings, findings) = (peers.surroundings, peers.findings)
         nextDeadline = now + Self.interval
         var endpoints: Set<Endpoint> = []
-        for (node, peer) in peers.all where Self.isNeeded(for: node, peer, findings[node], surroundings) {
+        for (node, peer) in peers.rows.all where Self.isNeeded(for: node, peer, findings[node], surroundings) {
             let isGuess = peer.lastDirect == nil && peer.published.isBehindNAT
             if let endpoint = peer.path.endpoint, !isGuess, surroundings.rank(of: endpoint, to: peer.published) != .lan
             {

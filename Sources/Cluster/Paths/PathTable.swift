@@ -78,29 +78,16 @@ package struct PathTable: Sendable {
         case measured(NodeID, RoundTrip)
     }
 
-    typealias Rows = OverlayDictionary<NodeID, PathTableRow>
-
-    /// Counts the changes of a `PathStatus` that are not worth a `changed`, such as the first proof of a plain address.
-    package private(set) var minorChanges: UInt64 = 0
-
+    package private(set) var peers: PeerPaths
     private let identity: LeaseLedger.Identity
     private let verify: SignatureCheck
     private var random: SplitMix64
-    private var surroundings = Surroundings()
-    private var peers = Rows()
-    private var findings: [NodeID: PathTableRow.Findings] = [:]
-    private var relays: Relays
-    private var detoured: Set<NodeID> = []
-    /// The value of `minorChanges` after each peer's last one.
-    private var lastMinorChanges: [NodeID: UInt64] = [:]
     private var restOffers = RestOffers()
     private var keepalives: Keepalives
     private var reconnection = Reconnection()
     private var ports: SourcePorts
     private var challenges = Challenges()
     private var pings = SentPings()
-    /// When this process last stalled. The answers to earlier questions say nothing about the round trip.
-    private var stalledAt = Instant.zero
     private var checks: [NodeID: Revalidation] = [:]
     private var searches: [NodeID: HolePunchSchedule] = [:]
     /// No search is due earlier.
@@ -132,26 +119,16 @@ package struct PathTable: Sendable {
         self.identity = identity
         self.verify = verify
         random = SplitMix64(seed: seed)
-        relays = Relays(nodeID: identity.nodeID)
+        peers = PeerPaths(nodeID: identity.nodeID)
         keepalives = Keepalives(runNonce: identity.runNonce)
     }
 
     package mutating func handle(_ input: Input, at now: Instant) -> [Effect] {
         switch input {
-        case .record(let record, let stored): follow(record, stored: stored, now)
-        case .own(let record, let overlay): followOwn(record, overlay: overlay, now)
-        case .addresses(let addresses):
-            guard addresses != surroundings.addresses else { break }
-            planReview(now)
-            // A peer that saw this node at a previous address of its own did not see a router.
-            let lost = Set(surroundings.addresses.map(\.address)).subtracting(addresses.map(\.address))
-            for (node, found) in findings where (found.seenAs?.address).map(lost.contains) == true {
-                findings[node]?.seenAs = nil
-                noteMinorChange(of: node)
-            }
-            surroundings.addresses = addresses
-            reviewMetering(now)
-        case .seeds(let endpoints): surroundings.seeds = Set(endpoints)
+        case .record(let record, let stored): updateRecord(record, stored: stored, now)
+        case .own(let record, let overlay): updateOwnRecord(record, overlay: overlay, now)
+        case .addresses(let addresses): updateAddresses(addresses, now)
+        case .seeds(let endpoints): peers.setSeeds(endpoints)
         case .liveness(let node, let isLive): setLiveness(of: node, isLive: isLive, now)
         case .pinged(let node, let sequence): pinged(node, sequence, now)
         case .reprobed(let node): reprobe(node, now)
@@ -170,13 +147,13 @@ package struct PathTable: Sendable {
         case .named(let endpoints, let node):
             guard let peer = peers[node] else { break }
             for endpoint in endpoints.filter(surroundings.mayBePeer).prefix(PathTableRow.maxCandidates)
-            where isBetter(.direct(endpoint), for: peer) {
+            where peers.isBetter(.direct(endpoint), for: peer) {
                 probe(node, on: .direct(endpoint), now)
             }
         case .avoid(let paths, let node): avoid(paths, to: node, now)
         case .activity(let activity, let node): setActivity(activity, of: node, now)
         case .paused(let span):
-            stalledAt = now
+            peers.noteStall(at: now)
             checks.delayAll(by: span)
             searches.delayAll(by: span)
         case .delayed(let delay):
@@ -200,8 +177,10 @@ package struct PathTable: Sendable {
             effects += ports.advance(now) { owners[$0] }
         }
         if let due = keepalives.nextDeadline, due <= now {
-            effects += keepalives.sendRound(to: peers, findings, surroundings, now)
-            offerRests(now)
+            effects += keepalives.sendRound(to: peers, now)
+            for (node, path) in restOffers.takeDue(among: peers, at: now) {
+                probe(node, on: path, offersRest: true, now)
+            }
         }
     }
 
@@ -213,14 +192,16 @@ package struct PathTable: Sendable {
         ].lazy.compactMap { $0 }.min()
     }
 
+    /// The source port for each endpoint that does not get the usual one. See `SourcePorts`.
+    package var movedPorts: [Endpoint: UInt16] { ports.moved }
+
+    private var surroundings: Surroundings { peers.surroundings }
+
     /// Removes all state of a peer. The paths through it are lost.
     package mutating func remove(_ node: NodeID, at now: Instant) -> [Effect] {
-        peers[node] = nil
-        findings[node] = nil
+        peers.remove(node)
         checks[node] = nil
         searches[node] = nil
-        lastMinorChanges[node] = nil
-        detoured.remove(node)
         restOffers.remove(node)
         ports.remove(node)
         loseRelay(node, now)
@@ -232,245 +213,72 @@ package struct PathTable: Sendable {
     }
 
     /// Takes over the peers of a cluster that has been running for a long time. For simulations.
-    package mutating func join(_ peers: OverlayDictionary<NodeID, PathTableRow>) {
-        shadow.join(peers)
-        self.peers = peers
-        self.peers[identity.nodeID] = nil
-    }
-
-    private mutating func noteMinorChange(of node: NodeID) {
-        minorChanges += 1
-        lastMinorChanges[node] = minorChanges
-    }
-
-    // MARK: Queries
-
-    package func peersWithMinorChanges(since count: UInt64) -> [NodeID] {
-        count == minorChanges ? [] : lastMinorChanges.compactMap { $0.value > count ? $0.key : nil }
-    }
-
-    /// The translated endpoints at which peers see this node, the latest first.
-    package var observedEndpoints: [Endpoint] { surroundings.observed }
-
-    /// The proven endpoints that the next instance needs. The first one in a peer's record counts only if the peer is
-    /// behind NAT, because it might be skipped, or if it puts a metered pair on one LAN.
-    package var foundEndpoints: [NodeID: Endpoint] {
-        peers.all.compactMapValues { peer in
-            let isPublished = peer.lastDirect == peer.published.endpoints.first
-            return isPublished && !peer.published.isBehindNAT && peer.metering != .near ? nil : peer.lastDirect
-        }
-    }
-
-    /// Whether one of the two nodes is metered, and they share a LAN.
-    package func isNear(_ node: NodeID) -> Bool { peers[node]?.metering == .near }
-
-    /// Where a metered node calls a member beyond its LAN without its contact. Nil if no such endpoint is known.
-    package func directEndpoint(of node: NodeID) -> Endpoint? { peers[node]?.directEndpoint(in: surroundings) }
-
-    package func roundTrip(to node: NodeID) -> RoundTrip {
-        var roundTrip = peers[node]?.roundTrip ?? RoundTrip()
-        let mayBeNear = peers[node]?.published.endpoints.first.map(surroundings.mayShareSite) ?? true
-        if !mayBeNear { roundTrip.isRemote = true }
-        // An idle path's estimate builds on its contact's, because nothing measures it.
-        guard let peer = peers[node], let contact = peer.goBetween.flatMap({ peers[$0] }), !peer.policy.isKeptUp else {
-            return roundTrip
-        }
-        return roundTrip.through(contact.roundTrip)
-    }
-
-    /// The source port for each endpoint that does not get the usual one. See `SourcePorts`.
-    package var movedPorts: [Endpoint: UInt16] { ports.moved }
-
-    package func policy(for node: NodeID) -> PathPolicy { peers[node]?.policy ?? PathUse.steady.policy }
-
-    package func works(_ node: NodeID) -> Bool { peers[node]?.works == true }
-
-    /// Where datagrams for a peer are sent. Nil if it is unknown, or known only at an endpoint that is skipped.
-    package func destination(of node: NodeID) -> Destination? {
-        guard let peer = peers[node] else { return nil }
-        if peer.path.relay != nil, let relayed = destination(of: node, on: peer.path) { return relayed }
-        guard let endpoint = peer.path.endpoint ?? peer.lastDirect ?? peer.published.endpoints.first else { return nil }
-        return peer.skips(endpoint, findings[node], in: surroundings) ? nil : Destination(endpoint)
-    }
-
-    /// Where to pass on a datagram that `sender` has sent for `target`. Nil unless both are reached directly, or through
-    /// their contacts if they are metered.
-    package func nextHop(to target: NodeID, for sender: NodeID, at source: Endpoint) -> Endpoint? {
-        guard sender != target, let origin = peers[sender], let peer = peers[target] else { return nil }
-        let gate = peer.published.contact ?? target
-        let onward = relayEndpoint(of: peer) ?? peers[gate].flatMap(relayEndpoint)
-        if origin.isKnown(at: source) {
-            return onward ?? (origin.published.contact == identity.nodeID ? firstHop(to: gate) : nil)
-        }
-        let isFromContact = origin.published.contact.flatMap { peers[$0] }?.isKnown(at: source) == true
-        return isFromContact || gate == identity.nodeID ? onward : nil
-    }
-
-    private func firstHop(to node: NodeID) -> Endpoint? {
-        peers[peers[node]?.path.relay ?? node]?.path.endpoint
-    }
-
-    private func relayEndpoint(of peer: PathTableRow) -> Endpoint? {
-        if peer.works { return peer.path.endpoint }
-        let isPresumed = peer.isLive && peer.evidence == .untested && isPlain(peer)
-        return isPresumed ? peer.path.endpoint : nil
-    }
-
-    package func status(of node: NodeID, at now: Instant) -> PathStatus? {
-        guard let peer = peers[node] else { return nil }
-        let (found, rank) = (findings[node], rank(of: peer.path, to: peer))
-        let evidence = hasOldProof(peer, now) ? .untested : peer.evidence
-        let isSeenElsewhere = found?.seenAs.map { !surroundings.isOwn($0.address) } ?? false
-        return PathStatus(
-            path: peer.path, rank: rank, evidence: evidence, lastDirect: peer.lastDirect, seenAs: found?.seenAs,
-            isTranslated: rank == .translated || rank != .lan && isSeenElsewhere,
-            fallback: carriesPackets(peer) ? nil : found?.relayPort ?? found?.reported.first,
-            detour: peer.avoids(peer.path) ? peer.detour : nil, use: peer.use)
-    }
-
-    /// Whether the failure detector should have renewed the proof. It pings each peer at least once in two rounds, one
-    /// peer a second.
-    private func hasOldProof(_ peer: PathTableRow, _ now: Instant) -> Bool {
-        guard case .proven(let time) = peer.evidence, peer.policy.proofExpires else { return false }
-        return now - time > .seconds(30 + 2 * peers.count)
-    }
-
-    private func destination(of node: NodeID, on path: Path) -> Destination? {
-        switch path {
-        case .direct(let endpoint): Destination(endpoint)
-        case .relayed(let relay):
-            // A contact behind a firewall may need a relay itself.
-            (relay == peers[node]?.published.contact ? firstHop(to: relay) : peers[relay]?.path.endpoint).map {
-                Destination($0, Forwarding(relay: relay, target: node))
-            }
-        }
-    }
-
-    private func rank(of path: Path, to peer: PathTableRow) -> PathRank {
-        switch path {
-        case .direct(let endpoint): surroundings.rank(of: endpoint, to: peer.published)
-        case .relayed(let relay): peers[relay]?.published.relaysPackets == true ? .relayed : .gossipOnly
-        }
-    }
-
-    /// Whether a proof of `path` would replace the path in use.
-    private func isBetter(_ path: Path, for peer: PathTableRow) -> Bool {
-        !peer.works || rank(of: path, to: peer) < rank(of: peer.path, to: peer)
-    }
-
-    private func carriesPackets(_ peer: PathTableRow) -> Bool {
-        peer.works && rank(of: peer.path, to: peer) <= .relayed
-    }
-
-    /// Whether the peer should have a path for the containers' packets, and has none.
-    private func lacksPath(_ node: NodeID) -> Bool {
-        guard let peer = peers[node], peer.isLive, peer.policy.isKeptUp else { return false }
-        return peer.lacksDetour || peer.evidence != .untested && !carriesPackets(peer)
-    }
-
-    /// Whether no candidate ranks above the path in use.
-    private func isBest(_ peer: PathTableRow) -> Bool {
-        let current = rank(of: peer.path, to: peer)
-        return current <= .translated
-            && !peer.published.endpoints.contains {
-                rank(of: .direct($0), to: peer) < current && surroundings.mayBePeer($0)
-                    && !peer.skips($0, nil, in: surroundings)
-            }
-    }
-
-    /// Whether nothing speaks against the first endpoint in the peer's record, so that no search is needed.
-    private func isPlain(_ peer: PathTableRow) -> Bool { !peer.hasMoved && hasPlainAddress(peer) }
-
-    /// Whether the path is the first endpoint in the peer's record, with no NAT before it and no better candidate.
-    private func hasPlainAddress(_ peer: PathTableRow) -> Bool {
-        guard !surroundings.isBehindNAT, !peer.published.isBehindNAT, let first = peer.published.endpoints.first,
-            peer.path == .direct(first), surroundings.hasFamily(of: first)
-        else { return false }
-        if peer.published.endpoints.count == 1 { return true }
-        return surroundings.mayBePeer(first) && isBest(peer)
+    package mutating func join(_ rows: OverlayDictionary<NodeID, PathTableRow>) {
+        shadow.join(rows)
+        peers.replaceAll(with: rows)
     }
 
     // MARK: Records and liveness
 
-    private mutating func follow(_ record: NodeRecord, stored: Endpoint?, _ now: Instant) {
+    private mutating func updateRecord(_ record: NodeRecord, stored: Endpoint?, _ now: Instant) {
         let node = record.nodeID
-        if peers[node]?.published.contact == identity.nodeID { keepalives.forgetBeacon(of: node) }
-        if record.contact == identity.nodeID { keepalives.expectBeacon(of: record) }
-        guard var peer = peers[node] else {
-            peers[node] = PathTableRow(record, stored: stored)
+        if peers[node]?.published.contact == peers.nodeID { keepalives.forgetBeacon(of: node) }
+        if record.contact == peers.nodeID { keepalives.expectBeacon(of: record) }
+        guard let previous = peers[node]?.published else {
+            peers.add(record, stored: stored)
             if !surroundings.isBehindNAT, !endpointsForSparePort(of: node).isEmpty { reconnection.noteLoss(now) }
             return reviewMetering(of: node, now)
         }
-        let (previous, published) = (peer.published, PathTableRow.Published(record))
-        guard previous != published else { return }
-        peer.published = published
-        peer.roundTrip.isRemote = published.isRemote
-        func isWithdrawn(_ endpoint: Endpoint?) -> Bool {
-            guard let endpoint, !published.endpoints.contains(endpoint) else { return false }
-            return endpoint.port == 0 || previous.endpoints.contains(endpoint)
-        }
-        if isWithdrawn(peer.lastDirect) { peer.lastDirect = nil }
-        let cannotUseRelay = peer.path.relay != nil && !published.provesPaths
-        if isWithdrawn(peer.path.endpoint) || cannotUseRelay {
-            peer.path = .direct(record.endpoint)
-            peer.evidence = .lost
-            checks[node] = nil
-            peer.hasMoved = true
-        }
-        peers[node] = peer
-        if !peer.worksDirectly || previous.relaysPackets != published.relaysPackets { loseRelay(node, now) }
-        if peer.worksDirectly { relays.add(node) }
+        guard previous != PathTableRow.Published(record) else { return }
+        let isPathWithdrawn = peers.update(record)
+        if isPathWithdrawn { checks[node] = nil }
+        let worksDirectly = peers[node]?.worksDirectly == true
+        if !worksDirectly || previous.relaysPackets != record.relaysPackets { loseRelay(node, now) }
+        if worksDirectly { peers.addRelay(node) }
         effects.append(.changed(node))
         reviewMetering(of: node, now)
         guard let peer = peers[node], peer.isLive else { return }
-        if peer.hasMoved, hasPlainAddress(peer), searches[node] == nil {
+        if peer.hasMoved, peers.hasPlainAddress(peer), searches[node] == nil {
             // All nodes get this record at once. They let it spread first, and search only if their pings fail.
-            check(node, now + Revalidation.interval)
-            return
+            return check(node, now + Revalidation.interval)
         }
-        if previous.endpoints != published.endpoints { check(node, now) }
-        if !isPlain(peer) { search(for: node, now) }
+        if previous.endpoints != peer.published.endpoints { check(node, now) }
+        if !peers.isPlain(peer) { search(for: node, now) }
     }
 
-    private mutating func followOwn(_ record: NodeRecord, overlay: IPv4Block, _ now: Instant) {
-        if record.endpoints != surroundings.endpoints || record.isBehindNAT != surroundings.isBehindNAT {
-            planReview(now)
-        }
-        if record.publicName != nil, let last = surroundings.endpoints.first?.address, last != record.endpoint.address {
-            surroundings.previousNamedAddress = last
-        }
-        surroundings.endpoints = record.endpoints
-        surroundings.overlay = overlay
-        surroundings.isBehindNAT = record.isBehindNAT
-        surroundings.offersWireGuard = record.wireGuard != nil
-        if record.contact != surroundings.contact || record.pausesPaths != surroundings.pausesPaths {
-            surroundings.contact = record.contact
-            surroundings.pausesPaths = record.pausesPaths
-            reviewMetering(now)
-        }
-        if record.contact != nil { keepalives.start(at: now) }
+    private mutating func updateOwnRecord(_ record: NodeRecord, overlay: IPv4Block, _ now: Instant) {
+        let previous = surroundings
+        peers.setOwnRecord(record, overlay: overlay)
+        if record.endpoints != previous.endpoints || record.isBehindNAT != previous.isBehindNAT { planReview(now) }
+        if record.contact != previous.contact || record.pausesPaths != previous.pausesPaths { reviewMetering(now) }
+        if record.contact != nil || record.isBehindNAT { keepalives.start(at: now) }
         ports.start(now)
-        guard record.isBehindNAT else { return }
-        keepalives.start(at: now)
-        reconnection.noteLoss(now)
+        if record.isBehindNAT { reconnection.noteLoss(now) }
+    }
+
+    private mutating func updateAddresses(_ addresses: [LocalAddress], _ now: Instant) {
+        guard addresses != surroundings.addresses else { return }
+        peers.setAddresses(addresses)
+        planReview(now)
+        reviewMetering(now)
     }
 
     private mutating func setLiveness(of node: NodeID, isLive: Bool, _ now: Instant) {
         guard let peer = peers[node], peer.isLive != isLive else { return }
-        peers[node]?.isLive = isLive
+        peers.setLiveness(of: node, isLive: isLive)
         if !isLive {
             checks[node] = nil
             searches[node] = nil
             lose(node, now)
-        } else if !isPlain(peer) || findings[node]?.wasIntroduced == true {
+        } else if !peers.isPlain(peer) || peers.findings[node]?.wasIntroduced == true {
             search(for: node, now)
         } else if peer.isLost {
-            peers[node]?.evidence = .untested
+            peers.reset(node, to: peer.path, isLost: false)
         }
     }
 
     private mutating func planReview(_ now: Instant) {
-        guard !peers.isEmpty, nextReview == nil else { return }
+        guard !peers.rows.isEmpty, nextReview == nil else { return }
         nextReview = max(now, lastReview.map { $0 + Self.reviewPause } ?? now)
     }
 
@@ -478,7 +286,7 @@ package struct PathTable: Sendable {
     private mutating func review(_ now: Instant) {
         nextReview = nil
         lastReview = now
-        let doubtful = peers.all.filter { $0.value.isLive && ($0.value.isLost || !isPlain($0.value)) }
+        let doubtful = peers.rows.all.filter { $0.value.isLive && ($0.value.isLost || !peers.isPlain($0.value)) }
         for (node, peer) in doubtful.sorted(by: { $0.key < $1.key }) {
             if peer.worksDirectly, peer.published.isBehindNAT, checks[node]?.isAwake == true,
                 let relay = nextRelays(for: node, peer).first
@@ -493,71 +301,45 @@ package struct PathTable: Sendable {
 
     // MARK: Metered uplinks
 
-    private func isOnLAN(_ path: Path, to peer: PathTableRow) -> Bool { rank(of: path, to: peer) == .lan }
-
-    private func hasMeteredEnd(_ peer: PathTableRow) -> Bool {
-        surroundings.contact != nil || peer.published.contact != nil
-    }
-
     /// Probes the beacon's source. The peer's router may have another address, or its uplink may be back.
     private mutating func heardBeacon(of node: NodeID, at source: Endpoint, _ now: Instant) {
         guard let peer = peers[node], peer.metering == .contact, !peer.works || peer.path != .direct(source),
-            findings[node]?.sourceTested.map({ now - $0 >= Self.beaconPause }) ?? true
+            peers.findings[node]?.sourceTested.map({ now - $0 >= Self.beaconPause }) ?? true
         else { return }
         heard(node, from: Destination(source), now)
-        findings[node, default: .init()].sourceTested = now
+        peers.noteSourceTest(of: node, at: now)
         if !peer.works, peer.path == .direct(source) { probe(node, on: peer.path, now) }
     }
 
-    /// Whether the policy permits a probe on `path`.
-    private func mayTry(_ path: Path, to peer: PathTableRow) -> Bool {
-        switch peer.policy.permittedPaths {
-        case .any: true
-        case .relayed: path.relay != nil
-        case .directOrContact: path.relay == nil || path.relay == peer.goBetween
-        case .lan: isOnLAN(path, to: peer)
-        }
-    }
-
-    private func metering(of node: NodeID, _ peer: PathTableRow) -> PathTableRow.Metering {
-        guard let contact = surroundings.contact ?? peer.published.contact else { return .off }
-        if let last = peer.lastDirect, isOnLAN(.direct(last), to: peer) { return .near }
-        if contact == node || contact == identity.nodeID { return .contact }
-        return surroundings.pausesPaths && peer.published.pausesPaths ? .onDemand(through: contact) : .off
-    }
-
     private mutating func reviewMetering(_ now: Instant) {
-        let nodes = peers.all.filter { $0.value.metering != .off || hasMeteredEnd($0.value) }.keys
+        let nodes = peers.rows.all.filter { $0.value.metering != .off || peers.hasMeteredEnd($0.value) }.keys
         for node in nodes.sorted() { reviewMetering(of: node, now) }
     }
 
     private mutating func reviewMetering(of node: NodeID, _ now: Instant) {
         guard let previous = peers[node] else { return }
-        let metering = metering(of: node, previous)
+        let metering = peers.metering(of: node, previous)
         guard metering != previous.metering else { return }
-        peers[node]?.metering = metering
+        peers.setMetering(metering, of: node)
         if previous.isResting { search(for: node, now) }
         updateMeteredPath(of: node, after: previous, now)
     }
 
     /// Moves the path to the contact or away from it, after the pair's metering or its containers' activity has changed.
     private mutating func updateMeteredPath(of node: NodeID, after previous: PathTableRow, _ now: Instant) {
-        guard var peer = peers[node] else { return }
+        guard let peer = peers[node] else { return }
         effects.append(.changed(node))
         if let contact = peer.goBetween {
             let isIdle = !peer.policy.isKeptUp
             guard isIdle || !peer.worksDirectly else { return }
-            peer.path = .relayed(by: contact)
-            peer.evidence = .untested
-            if isIdle { findings[node] = nil }
+            peers.reset(node, to: .relayed(by: contact), isLost: false)
+            if isIdle { peers.forgetFindings(of: node) }
         } else if peer.path.relay != nil, previous.goBetween != nil || peer.metering == .contact {
             guard let endpoint = peer.lastDirect ?? peer.published.endpoints.first else { return }
-            peer.path = .direct(endpoint)
-            peer.evidence = .lost
+            peers.reset(node, to: .direct(endpoint), isLost: true)
         } else {
             return
         }
-        peers[node] = peer
         checks[node] = nil
         searches[node] = nil
         loseRelay(node, now)
@@ -568,20 +350,16 @@ package struct PathTable: Sendable {
 
     private mutating func setActivity(_ activity: PathActivity, of node: NodeID, _ now: Instant) {
         guard let previous = peers[node], previous.activity != activity else { return }
-        peers[node]?.activity = activity
-        if activity == .quiet {
-            // The status changes, because the age of its proof no longer counts.
-            return noteMinorChange(of: node)
-        }
-        if previous.policy.tunnelKeepalive != policy(for: node).tunnelKeepalive { effects.append(.changed(node)) }
+        peers.setActivity(activity, of: node)
+        guard activity != .quiet else { return }
+        if previous.policy.tunnelKeepalive != peers.policy(for: node).tunnelKeepalive { effects.append(.changed(node)) }
         if previous.activity == .quiet { endQuiet(of: node, previous, now) }
         if previous.activity == .woken || activity == .woken { updateMeteredPath(of: node, after: previous, now) }
     }
 
     /// Checks the path, and looks for a direct one if it is relayed.
     private mutating func endQuiet(of node: NodeID, _ peer: PathTableRow, _ now: Instant) {
-        noteMinorChange(of: node)
-        endRest(of: node)
+        peers.endRest(of: node)
         restOffers.noteWaking(of: node, at: now)
         guard peer.isLive, !peer.isLost else { return }
         check(node, now)
@@ -592,31 +370,10 @@ package struct PathTable: Sendable {
         nextSearch = now
     }
 
-    private mutating func endRest(of node: NodeID) {
-        if peers[node]?.isResting == true { peers[node]?.isResting = false }
-    }
-
-    private mutating func offerRests(_ now: Instant) {
-        let places = RestOffers.places(relays, peers, surroundings)
-        guard !places.isEmpty else { return }
-        for node in restOffers.due(among: peers, surroundings, at: now) {
-            let turn = restOffers.countOffer(to: node, at: now) % places.count
-            probe(node, on: .relayed(by: relays.sorted(places, for: node)[turn]), offersRest: true, now)
-        }
-    }
-
-    private func mayRest(_ node: NodeID, on path: Path) -> Bool {
-        guard let relay = path.relay, RestOffers.places(relays, peers, surroundings).contains(relay) else {
-            return false
-        }
-        return RestOffers.mayRest(node, peers, surroundings)
-    }
-
     /// - Returns: whether this node agrees.
     private mutating func acceptRest(with node: NodeID, on path: Path, _ now: Instant) -> Bool {
-        guard mayRest(node, on: path) else { return false }
-        if peers[node]?.isResting == false, restOffers.owesOffer(to: node, at: now) {
-            _ = restOffers.countOffer(to: node, at: now)
+        guard RestOffers.mayRest(node, on: path, among: peers) else { return false }
+        if peers[node]?.isResting == false, restOffers.takeOfferInReturn(to: node, at: now) {
             probe(node, on: path, offersRest: true, now)
         }
         return true
@@ -624,11 +381,9 @@ package struct PathTable: Sendable {
 
     /// The peer has agreed to an offer that was sent at `sentAt`.
     private mutating func rest(_ node: NodeID, on path: Path, sentAt: Instant, _ now: Instant) {
-        guard mayRest(node, on: path) else { return }
-        peers[node]?.isResting = true
-        // Drops what searches have found, because the routers will forget the pair's ports.
+        guard RestOffers.mayRest(node, on: path, among: peers) else { return }
+        peers.beginRest(of: node)
         searches[node] = nil
-        findings[node] = nil
         prove(path, to: node, sentAt: sentAt, now)
     }
 
@@ -650,7 +405,7 @@ package struct PathTable: Sendable {
     }
 
     private mutating func advance(_ check: Revalidation, of node: NodeID, _ now: Instant) {
-        guard check.pingsLeft > 0, let peer = peers[node], let destination = destination(of: node) else {
+        guard check.pingsLeft > 0, let peer = peers[node], let destination = peers.destination(of: node) else {
             checks[node] = nil
             return lose(node, now)
         }
@@ -676,27 +431,27 @@ package struct PathTable: Sendable {
 
     private mutating func lose(_ node: NodeID, _ now: Instant) {
         guard let peer = peers[node], peer.policy.isKeptUp else { return }
-        endRest(of: node)
+        peers.endRest(of: node)
         if peer.isLive, !peer.isLost || searches[node] == nil { search(for: node, now) }
-        if !peer.isLost || !peer.isLive { peers[node]?.evidence = .lost }
+        peers.markLost(node)
         guard !peer.isLost else { return }
         effects.append(.changed(node))
         loseRelay(node, now)
         if surroundings.isBehindNAT || !endpointsForSparePort(of: node).isEmpty { reconnection.noteLoss(now) }
         guard surroundings.isBehindNAT else { return }
         // Checks another public peer: if its path is quiet, its old proof would hide that this node is cut off.
-        guard isPublic(peer), let other = relays.publicOnes(among: peers).min() else { return }
+        guard peers.isPublic(peer), let other = peers.relays.publicOnes(among: peers.rows).min() else { return }
         if peers[other]?.policy.proofExpires == false { check(other, now) }
     }
 
     private mutating func loseRelay(_ relay: NodeID, _ now: Instant) {
-        let wasReached = relays.remove(relay)
+        let wasReached = peers.removeRelay(relay)
         // Loses the paths through this relay. Each has a search, which never ends for a relayed peer, or it rests.
         for node in searches.keys.filter({ peers[$0]?.path == .relayed(by: relay) }).sorted() { lose(node, now) }
-        for node in detoured.sorted() where peers[node]?.detour == relay { setDetour(nil, to: node, now) }
+        for node in peers.detoured(through: relay) { setDetour(nil, to: node, now) }
         guard wasReached, peers[relay]?.published.isBehindNAT != true else { return }
-        let hasEnoughRelays = relays.publicOnes(among: peers).count >= RestOffers.minRelays
-        for node in peers.all.filter(\.value.isResting).keys.sorted() {
+        let hasEnoughRelays = peers.relays.publicOnes(among: peers.rows).count >= RestOffers.minRelays
+        for node in peers.rows.all.filter(\.value.isResting).keys.sorted() {
             if peers[node]?.path.relay == relay {
                 lose(node, now)
             } else if !hasEnoughRelays {
@@ -707,7 +462,7 @@ package struct PathTable: Sendable {
 
     private mutating func avoid(_ paths: [Path], to node: NodeID, _ now: Instant) {
         guard let peer = peers[node], peer.avoided != paths else { return }
-        peers[node]?.avoided = paths
+        peers.setAvoided(paths, to: node)
         let kept = peer.detour.flatMap { paths.isEmpty || paths.contains(.relayed(by: $0)) ? nil : $0 }
         setDetour(kept, to: node, now)
     }
@@ -715,43 +470,32 @@ package struct PathTable: Sendable {
     private mutating func setDetour(_ relay: NodeID?, to node: NodeID, _ now: Instant) {
         // Reports a change only if the packets move. Other changes would keep a lossy path from becoming quiet.
         if relay != nil || peers[node]?.detour != nil { effects.append(.changed(node)) }
-        peers[node]?.detour = relay
-        if relay == nil { detoured.remove(node) } else { detoured.insert(node) }
+        peers.setDetour(relay, to: node)
         if let peer = peers[node], peer.isLive, peer.lacksDetour { search(for: node, now) }
     }
 
     /// The peer has answered a question that was sent on `path` at `sentAt`.
     private mutating func prove(_ path: Path, to node: NodeID, sentAt: Instant, _ now: Instant) {
-        guard let previous = peers[node], path == previous.path || previous.isResting || isBetter(path, for: previous),
-            mayTry(path, to: previous), destination(of: node, on: path) != nil
+        guard let previous = peers[node],
+            path == previous.path || previous.isResting || peers.isBetter(path, for: previous),
+            peers.mayTry(path, to: previous), peers.destination(of: node, on: path) != nil
         else { return }
-        if !previous.works || hasOldProof(previous, now) { noteMinorChange(of: node) }
-        var peer = previous
-        peer.hasMoved = false
-        if sentAt >= stalledAt {
-            let sample = now - sentAt
-            if path == previous.path { peer.roundTrip.addSample(sample) } else { peer.roundTrip.restart(with: sample) }
-            effects.append(.measured(node, peer.roundTrip))
-        }
-        peer.path = path
-        peer.evidence = .proven(at: now)
-        peer.lastDirect = path.endpoint ?? previous.lastDirect
-        // Forgets the endpoint on the LAN, which the two nodes may no longer share.
-        if peer.metering == .near, path.relay != nil { peer.lastDirect = nil }
-        peers[node] = peer
+        let isMeasured = peers.prove(path, to: node, sentAt: sentAt, now)
+        guard let peer = peers[node] else { return }
+        if isMeasured { effects.append(.measured(node, peer.roundTrip)) }
         checks[node] = nil
         defer { reviewMetering(of: node, now) }
         guard path != previous.path || !previous.works else { return }
-        if path != previous.path || previous.isLost || !isPlain(peer) { effects.append(.changed(node)) }
-        if carriesPackets(peer) { findings[node]?.relayPort = nil }
+        if path != previous.path || previous.isLost || !peers.isPlain(peer) { effects.append(.changed(node)) }
+        if peers.carriesPackets(peer) { peers.forgetRelayPort(of: node) }
         if peer.mayPassFirewall { keepalives.start(at: now + Keepalives.interval) }
-        if peer.isLive, !peer.isResting, searches[node] == nil, !isBest(peer) || peer.lacksDetour {
+        if peer.isLive, !peer.isResting, searches[node] == nil, !peers.isBest(peer) || peer.lacksDetour {
             search(for: node, now)
         }
-        if surroundings.isBehindNAT, !carriesPackets(peer) { reconnection.noteLoss(now) }
+        if surroundings.isBehindNAT, !peers.carriesPackets(peer) { reconnection.noteLoss(now) }
         guard path.endpoint != nil else { return loseRelay(node, now) }
         // Restarts the searches that lack a relay, because this peer may be one.
-        guard relays.add(node), previous.isLost || relays.reached.count <= Self.relaysPerRound else { return }
+        guard peers.addRelay(node), previous.isLost || peers.relays.reached.count <= Self.relaysPerRound else { return }
         let waiting = searches.filter { $0.value.round == 0 && peers[$0.key]?.needsRelay == true }
         for other in waiting.keys.sorted() { search(for: other, now) }
     }
@@ -760,26 +504,26 @@ package struct PathTable: Sendable {
     private mutating func heard(_ node: NodeID, from source: Destination, _ now: Instant) {
         guard let peer = peers[node], !peer.isResting else { return }
         let path = source.path
-        let isInUse = path == peer.path && destination(of: node) != nil
-        guard !isInUse || peer.isLost, mayTry(path, to: peer) else { return }
+        let isInUse = path == peer.path && peers.destination(of: node) != nil
+        guard !isInUse || peer.isLost, peers.mayTry(path, to: peer) else { return }
         guard path.endpoint.map(surroundings.mayBePeer) ?? true else { return }
-        let found = findings[node] ?? PathTableRow.Findings()
-        let isNeedlessRelay = path.relay != nil && !peer.isLost && isPlain(peer)
-        let isPromising = isBetter(path, for: peer) && !isNeedlessRelay
+        let found = peers.findings[node] ?? PathTableRow.Findings()
+        let isNeedlessRelay = path.relay != nil && !peer.isLost && peers.isPlain(peer)
+        let isPromising = peers.isBetter(path, for: peer) && !isNeedlessRelay
         guard isPromising || found.source != path else { return }
         // A direct datagram is not held back by a relayed one that came just before it.
         let isFirstDirect = path.endpoint != nil && found.source?.relay != nil
         if let last = found.sourceTested, now - last < Self.sourcePause, !isFirstDirect { return }
-        findings[node, default: found].sourceTested = now
+        peers.noteSourceTest(of: node, at: now)
         if isInUse { return peer.isLive ? check(node, isAwake: true, now) : () }
-        findings[node]?.source = path
+        peers.setSource(path, of: node)
         if isPromising { probe(node, on: path, now) } else { check(node, against: path, now) }
     }
 
     // MARK: Searches
 
     private mutating func search(for node: NodeID, _ now: Instant) {
-        endRest(of: node)
+        peers.endRest(of: node)
         searches[node, default: HolePunchSchedule(at: now)].restart(now)
         nextSearch = now
     }
@@ -794,28 +538,29 @@ package struct PathTable: Sendable {
         guard let peer = peers[node] else { return searches[node] = nil }
         guard peer.policy.isKeptUp else { return searchLAN(for: node, peer, now) }
         // Only a proof tells this node where the peer sees it.
-        let lacksAddress = surroundings.isBehindNAT && peer.published.provesPaths && findings[node]?.seenAs == nil
-        let hasBestPath = peer.works && isBest(peer)
+        let lacksAddress = surroundings.isBehindNAT && peer.published.provesPaths && peers.findings[node]?.seenAs == nil
+        let hasBestPath = peer.works && peers.isBest(peer)
         if hasBestPath, !lacksAddress, !peer.lacksDetour {
             searches[node] = nil
             return
         }
         // The peer must open its router, unless the only better candidates are the endpoints in its record.
-        let needsPeer = !peer.works || rank(of: peer.path, to: peer) > .translated
+        let needsPeer = !peer.works || peers.rank(of: peer.path, to: peer) > .translated
         guard search.round < roundCount(of: search, for: peer, needsPeer: needsPeer) else {
             return finishSearch(for: node, peer, now)
         }
         searches[node]?.finishRound(peer.roundTrip, now)
         // The path in use is probed too if the peer must learn that it is behind NAT. It forgets that with its database.
         let isUnaware =
-            peer.published.provesPaths && !peer.published.isBehindNAT && rank(of: peer.path, to: peer) == .translated
+            peer.published.provesPaths && !peer.published.isBehindNAT
+            && peers.rank(of: peer.path, to: peer) == .translated
         let probesPathInUse = lacksAddress || isUnaware
-        for endpoint in peer.candidates(findings[node], in: surroundings) {
+        for endpoint in peer.candidates(peers.findings[node], in: surroundings) {
             let path = Path.direct(endpoint)
             let isWanted = probesPathInUse && path == peer.path
-            if isWanted || isBetter(path, for: peer) { probe(node, on: path, now) }
+            if isWanted || peers.isBetter(path, for: peer) { probe(node, on: path, now) }
         }
-        let needsRelay = needsPeer && (!search.isIntroduced || !carriesPackets(peer))
+        let needsRelay = needsPeer && (!search.isIntroduced || !peers.carriesPackets(peer))
         guard needsRelay || peer.lacksDetour else { return }
         for member in nextRelays(for: node, peer) {
             if peer.published.provesPaths, peers[member]?.published.provesPaths == true {
@@ -830,13 +575,13 @@ package struct PathTable: Sendable {
     private func roundCount(of search: HolePunchSchedule, for peer: PathTableRow, needsPeer: Bool) -> Int {
         if peer.lacksDetour { return HolePunchSchedule.maxRounds }
         if !needsPeer { return 1 }
-        if carriesPackets(peer), search.isIntroduced { return Self.introducedRounds }
+        if peers.carriesPackets(peer), search.isIntroduced { return Self.introducedRounds }
         return HolePunchSchedule.maxRounds
     }
 
     /// Probes only the candidates on this machine's LAN. The peer may be there, or on another site with its addresses.
     private mutating func searchLAN(for node: NodeID, _ peer: PathTableRow, _ now: Instant) {
-        let paths = peer.candidates(nil, in: surroundings).map(Path.direct).filter { isOnLAN($0, to: peer) }
+        let paths = peer.candidates(nil, in: surroundings).map(Path.direct).filter { peers.isOnLAN($0, to: peer) }
         guard !paths.isEmpty else { return searches[node] = nil }
         for path in paths { probe(node, on: path, now) }
         searches[node]?.finishRound(peer.roundTrip, now)
@@ -846,27 +591,26 @@ package struct PathTable: Sendable {
 
     private mutating func finishSearch(for node: NodeID, _ peer: PathTableRow, _ now: Instant) {
         if !peer.works, peer.evidence != .failed {
-            peers[node]?.evidence = .failed
+            peers.markFailed(node)
             effects.append(.changed(node))
         }
         let policy = peer.policy
         if !peer.works, policy.isOnDemand { effects.append(.failed(node)) }
-        findings[node]?.source = nil
-        findings[node]?.isOnlyRelayed = peer.works && peer.path.relay != nil
-        if !peer.worksDirectly, !hasMeteredEnd(peer) { tryNewFlows(to: node, peer, now) }
+        peers.noteEndOfSearch(for: node)
+        if !peer.worksDirectly, !peers.hasMeteredEnd(peer) { tryNewFlows(to: node, peer, now) }
         // Brings forward the searches that can end a hold-down. On a quiet path, they are up to an hour apart.
-        for held in ports.heldDownPeers(at: now) where lacksPath(node) {
+        for held in ports.heldDownPeers(at: now) where peers.lacksPath(node) {
             if let roundTrip = peers[held]?.roundTrip { searches[held]?.join(roundTrip, now) }
         }
         // In a large cluster, all searches together send a few datagrams a second.
         let share = Duration.seconds(searches.count * (peer.worksDirectly ? 2 : 6))
         var longest = max(share, peer.works ? policy.searchPause.working : policy.searchPause.lost)
-        if !carriesPackets(peer), peer.published.isBehindNAT || surroundings.isBehindNAT {
+        if !peers.carriesPackets(peer), peer.published.isBehindNAT || surroundings.isBehindNAT {
             // Asks again and again, because a member that was restarted opens its ports only when it is asked.
-            if let member = relays.memberWithPorts(for: node, among: peers) {
+            if let member = peers.relays.memberWithPorts(for: node, among: peers.rows) {
                 ask(member, about: node, relayed: true, now)
                 longest = .seconds(30)
-            } else if findings[node]?.relayPort.take() != nil {
+            } else if peers.forgetRelayPort(of: node) {
                 effects.append(.changed(node))
             }
         }
@@ -877,17 +621,18 @@ package struct PathTable: Sendable {
     private mutating func nextRelays(for node: NodeID, _ peer: PathTableRow) -> [NodeID] {
         guard !peer.policy.isOnDemand else { return peer.goBetween.map { [$0] } ?? [] }
         if let contact = surroundings.contact { return [contact] }
-        let known = [peer.path.relay, findings[node]?.source?.relay, peer.published.contact]
+        let known = [peer.path.relay, peers.findings[node]?.source?.relay, peer.published.contact]
         let tried = searches[node]?.triedRelays ?? []
-        let ranked = relays.ranked(for: node, known: known, except: tried, among: peers)
-        let count = carriesPackets(peer) && tried.isEmpty ? 1 : Self.relaysPerRound
+        let ranked = peers.relays.ranked(for: node, known: known, except: tried, among: peers.rows)
+        let count = peers.carriesPackets(peer) && tried.isEmpty ? 1 : Self.relaysPerRound
         let chosen = Array(ranked.prefix(count))
         searches[node]?.triedRelays = ranked.count > count ? tried.union(chosen) : []
         return chosen
     }
 
     private mutating func probe(_ node: NodeID, on path: Path, offersRest: Bool = false, _ now: Instant) {
-        guard let peer = peers[node], mayTry(path, to: peer), let destination = destination(of: node, on: path)
+        guard let peer = peers[node], peers.mayTry(path, to: peer),
+            let destination = peers.destination(of: node, on: path)
         else { return }
         let endpoint = destination.endpoint
         if peer.published.provesPaths {
@@ -899,7 +644,7 @@ package struct PathTable: Sendable {
             effects.append(.send(.probe(probe), to: destination))
         } else if path.relay != nil {
             return
-        } else if (peer.published.endpoints + (findings[node]?.reported ?? [])).contains(endpoint)
+        } else if (peer.published.endpoints + (peers.findings[node]?.reported ?? [])).contains(endpoint)
             || endpoint == peer.lastDirect
         {
             // Sends a ping. The peer would answer a challenge where it reaches this node, and it may not reach it yet.
@@ -928,7 +673,9 @@ package struct PathTable: Sendable {
         case .proof(let proof): accept(proof, by: node, peer, from: source, now)
         case .challenge(let number, let endpoint):
             noteSeen(at: endpoint, by: node, now)
-            guard let target = isSeed ? source : destination(of: node), challenges.spendSignature(now) else { return }
+            guard let target = isSeed ? source : peers.destination(of: node), challenges.spendSignature(now) else {
+                return
+            }
             let signature = identity.sign(PathProof.responseBytes(number: number, endpoint: endpoint))
             effects.append(.send(.response(number: number, signature: signature), to: target))
         case .response(let number, let signature):
@@ -957,13 +704,13 @@ package struct PathTable: Sendable {
             case .endpoint(let subject, let relayed) = challenges.close(number, by: node, now)?.question,
             peers[subject] != nil, surroundings.mayBePeer(endpoint)
         else { return }
-        let previous = status(of: subject, at: now)?.fallback
+        let previous = peers.status(of: subject, at: now)?.fallback
         if relayed {
-            findings[subject, default: .init()].relayPort = endpoint
+            peers.setRelayPort(endpoint, of: subject)
         } else {
             noteReported([endpoint], of: subject, now)
         }
-        if status(of: subject, at: now)?.fallback != previous { effects.append(.changed(subject)) }
+        if peers.status(of: subject, at: now)?.fallback != previous { effects.append(.changed(subject)) }
     }
 
     private mutating func answer(
@@ -989,7 +736,7 @@ package struct PathTable: Sendable {
         // Another member may have passed the probe on, to be taken for this node. So a peer with a public address gets
         // the proof only there.
         let isPlausible = isRelayed || isSeed || peer.published.isBehindNAT || peer.isKnown(at: source.endpoint)
-        guard let target = isPlausible ? source : destination(of: node) else { return }
+        guard let target = isPlausible ? source : peers.destination(of: node) else { return }
         var proof = PathProof(
             number: probe.number, seenAt: source.endpoint, candidates: isRelayed ? surroundings.observed : [])
         proof.signature = identity.sign(
@@ -1020,7 +767,7 @@ package struct PathTable: Sendable {
             if peers[node]?.path == probed.path { noteSeen(at: proof.seenAt, by: node, now) }
         } else {
             searches[node]?.isIntroduced = true
-            if rank(of: probed.path, to: peer) == .relayed, !peer.avoids(probed.path) {
+            if peers.rank(of: probed.path, to: peer) == .relayed, !peer.avoids(probed.path) {
                 searches[node]?.triedRelays = []
                 if !peer.avoided.isEmpty, peer.detour == nil { setDetour(probed.path.relay, to: node, now) }
             }
@@ -1031,13 +778,8 @@ package struct PathTable: Sendable {
     /// Other members see the peer at these endpoints.
     private mutating func noteReported(_ endpoints: [Endpoint], of node: NodeID, _ now: Instant) {
         guard let peer = peers[node], peer.policy.isKeptUp else { return }
-        let previous = findings[node]?.reported ?? []
-        let usable = endpoints.filter { surroundings.mayBePeer($0) && !peer.skips($0, nil, in: surroundings) }
-        findings[node, default: .init()].reported = usable
-        if usable.first != previous.first, !carriesPackets(peer) { noteMinorChange(of: node) }
-        findings[node]?.wasIntroduced = true
         keepalives.start(at: now + Keepalives.interval)
-        for endpoint in usable where !previous.contains(endpoint) && isBetter(.direct(endpoint), for: peer) {
+        for endpoint in peers.noteReported(endpoints, of: node) where peers.isBetter(.direct(endpoint), for: peer) {
             probe(node, on: .direct(endpoint), now)
         }
     }
@@ -1045,28 +787,25 @@ package struct PathTable: Sendable {
     /// The peer sees this node at `endpoint`.
     private mutating func noteSeen(at endpoint: Endpoint, by node: NodeID, _ now: Instant) {
         guard endpoint.address != surroundings.previousNamedAddress else { return }
-        let previous = findings[node]?.seenAs
-        findings[node, default: .init()].seenAs = endpoint
-        if previous != endpoint { effects.append(.changed(node)) }
-        guard !surroundings.isOwn(endpoint.address) else { return }
-        if !surroundings.isBehindNAT { effects.append(.translated(endpoint)) }
-        // A symmetric router shows each peer another port, so a new port alone does not mean that it has changed.
-        let isNewAddress = !surroundings.observed.contains { $0.address == endpoint.address }
-        let hasChangedForPeer = previous != nil && previous != endpoint
-        if surroundings.observe(endpoint, insteadOf: previous), isNewAddress || hasChangedForPeer { planReview(now) }
+        if peers.findings[node]?.seenAs != endpoint { effects.append(.changed(node)) }
+        if !surroundings.isBehindNAT, !surroundings.isOwn(endpoint.address) { effects.append(.translated(endpoint)) }
+        let hasRouterChanged = peers.noteSeen(at: endpoint, by: node)
+        if hasRouterChanged { planReview(now) }
     }
 
     // MARK: Peers that are out of reach
 
     /// Probes the candidates of a member that is down, unless the failure detector's ping covers them.
     private mutating func reprobe(_ node: NodeID, _ now: Instant) {
-        guard let peer = peers[node], !peer.works, !isPlain(peer) || peer.published.endpoints.count > 1 else { return }
-        let staysOnLAN = hasMeteredEnd(peer) && node != surroundings.contact
-        for path in peer.candidates(findings[node], in: surroundings).map(Path.direct)
-        where !staysOnLAN || isOnLAN(path, to: peer) {
+        guard let peer = peers[node], !peer.works, !peers.isPlain(peer) || peer.published.endpoints.count > 1 else {
+            return
+        }
+        let staysOnLAN = peers.hasMeteredEnd(peer) && node != surroundings.contact
+        for path in peer.candidates(peers.findings[node], in: surroundings).map(Path.direct)
+        where !staysOnLAN || peers.isOnLAN(path, to: peer) {
             probe(node, on: path, now)
         }
-        findings[node]?.source = nil
+        peers.setSource(nil, of: node)
     }
 
     private mutating func reconnect(_ now: Instant) {
@@ -1083,11 +822,11 @@ package struct PathTable: Sendable {
     /// A search has found no direct path, but a new flow might reach the peer.
     private mutating func tryNewFlows(to node: NodeID, _ peer: PathTableRow, _ now: Instant) {
         // Any peer without a path may need this one as its relay, and a relay has to be reached directly.
-        let relaysSuffice = carriesPackets(peer) && !searches.keys.contains(where: lacksPath)
+        let relaysSuffice = peers.carriesPackets(peer) && !searches.keys.contains(where: peers.lacksPath)
         ports.noteFailedSearch(for: node, relaysSuffice: relaysSuffice, now)
         // Two peers behind one router may share the endpoint. Moving the flow would cut off the peer that answers there.
         let endpoints = endpointsForSparePort(of: node).filter { endpoint in
-            let isTaken = relays.reached.contains { peers[$0]?.path == .direct(endpoint) }
+            let isTaken = peers.relays.reached.contains { peers[$0]?.path == .direct(endpoint) }
             return !isTaken && !ports.isHeldDown(node, at: endpoint, now)
         }
         guard !endpoints.isEmpty, reconnection.spendPingAfterSearch(at: now) else { return }
@@ -1098,14 +837,15 @@ package struct PathTable: Sendable {
     private var lostPeers: [Reconnection.LostPeer] {
         let isCutOff = surroundings.isBehindNAT && !reachesBeyondLAN
         // A path to another site is not enough, because that site may be unable to relay.
-        let lacksPublicPeer = !peers.all.values.contains(where: isReachedPublicPeer)
+        let lacksPublicPeer = !peers.rows.all.values.contains(where: isReachedPublicPeer)
         guard isCutOff || lacksPublicPeer else { return [] }
-        return peers.all.sorted { $0.key < $1.key }.compactMap { node, peer -> Reconnection.LostPeer? in
-            guard peer.published.contact == nil, isPublic(peer) || peer.lastDirect != nil else { return nil }
+        return peers.rows.all.sorted { $0.key < $1.key }.compactMap { node, peer -> Reconnection.LostPeer? in
+            guard peer.published.contact == nil, peers.isPublic(peer) || peer.lastDirect != nil else { return nil }
             let isMetered = surroundings.contact != nil
             let wantsProbe = isCutOff && !peer.works && !isMetered
-            let mayHaveStaleFlow = lacksPublicPeer && !carriesPackets(peer) && !endpointsForSparePort(of: node).isEmpty
-            let wantsSparePort = mayHaveStaleFlow && (isPublic(peer) || !isMetered)
+            let mayHaveStaleFlow =
+                lacksPublicPeer && !peers.carriesPackets(peer) && !endpointsForSparePort(of: node).isEmpty
+            let wantsSparePort = mayHaveStaleFlow && (peers.isPublic(peer) || !isMetered)
             guard wantsProbe || wantsSparePort else { return nil }
             return Reconnection.LostPeer(
                 node: node, kind: kind(of: peer), wantsProbe: wantsProbe, wantsSparePort: wantsSparePort)
@@ -1113,18 +853,18 @@ package struct PathTable: Sendable {
     }
 
     private func kind(of peer: PathTableRow) -> Reconnection.LostPeer.Kind {
-        if isPublic(peer) { return peer.published.isBehindNAT ? .forwarded : .open }
-        return peer.lastDirect.map { isOnLAN(.direct($0), to: peer) } == true ? .neighbour : .distant
+        if peers.isPublic(peer) { return peer.published.isBehindNAT ? .forwarded : .open }
+        return peer.lastDirect.map { peers.isOnLAN(.direct($0), to: peer) } == true ? .neighbour : .distant
     }
 
     private func endpointsForSparePort(of node: NodeID) -> [Endpoint] {
-        peers[node].map { SourcePorts.endpoints(of: $0, findings[node], in: surroundings) } ?? []
+        peers[node].map { SourcePorts.endpoints(of: $0, peers.findings[node], in: surroundings) } ?? []
     }
 
     /// Two machines of one site may have been at the same endpoint. The one that answers counts.
     private var ownersOfMovedEndpoints: [Endpoint: NodeID] {
         var owners: [Endpoint: NodeID] = [:]
-        for node in ports.moved.isEmpty ? [] : peers.all.keys.sorted() {
+        for node in ports.moved.isEmpty ? [] : peers.rows.all.keys.sorted() {
             for endpoint in endpointsForSparePort(of: node) where ports.moved[endpoint] != nil {
                 if owners[endpoint] == nil || peers[node]?.worksDirectly == true { owners[endpoint] = node }
             }
@@ -1133,17 +873,13 @@ package struct PathTable: Sendable {
     }
 
     private var reachesBeyondLAN: Bool {
-        relays.reached.contains { node in peers[node].map { !isOnLAN($0.path, to: $0) } == true }
-    }
-
-    /// Whether a new flow reaches the peer. Behind a port forward, only its place among the seeds may show that.
-    private func isPublic(_ peer: PathTableRow) -> Bool {
-        !peer.published.isBehindNAT || peer.lastDirect.map(surroundings.seeds.contains) == true
+        peers.relays.reached.contains { node in peers[node].map { !peers.isOnLAN($0.path, to: $0) } == true }
     }
 
     private func isReachedPublicPeer(_ peer: PathTableRow) -> Bool {
         // A peer in another subnet of this site may be as unaware of the NAT as this node.
         let mayShareRouter = !surroundings.isBehindNAT && peer.path.endpoint?.address.isPrivate == true
-        return isPublic(peer) && carriesPackets(peer) && !isOnLAN(peer.path, to: peer) && !mayShareRouter
+        return peers.isPublic(peer) && peers.carriesPackets(peer) && !peers.isOnLAN(peer.path, to: peer)
+            && !mayShareRouter
     }
 }

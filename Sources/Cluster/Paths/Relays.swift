@@ -15,7 +15,7 @@ struct Relays: Sendable {
     mutating func remove(_ node: NodeID) -> Bool { reached.remove(node) != nil }
 
     /// The members with a public address that relay packets.
-    func publicOnes(among peers: PathTable.Rows) -> [NodeID] {
+    func publicOnes(among peers: PeerPaths.Rows) -> [NodeID] {
         reached.filter { member in
             guard let published = peers[member]?.published else { return false }
             return published.relaysPackets && !published.isBehindNAT
@@ -24,7 +24,7 @@ struct Relays: Sendable {
 
     /// Ranks the possible relays to `node`. A relay that has worked for this pair comes first, then a member with a
     /// public address, then a member that also relays containers' packets. A metered member never relays.
-    func ranked(for node: NodeID, known: [NodeID?], except tried: Set<NodeID>, among peers: PathTable.Rows) -> [NodeID]
+    func ranked(for node: NodeID, known: [NodeID?], except tried: Set<NodeID>, among peers: PeerPaths.Rows) -> [NodeID]
     {
         let ranked = reached.compactMap { member -> (order: (Int, UInt64), member: NodeID)? in
             guard member != node, !tried.contains(member), let published = peers[member]?.published,
@@ -42,7 +42,7 @@ struct Relays: Sendable {
     }
 
     /// The member with --relay-ports that the pair uses.
-    func memberWithPorts(for node: NodeID, among peers: PathTable.Rows) -> NodeID? {
+    func memberWithPorts(for node: NodeID, among peers: PeerPaths.Rows) -> NodeID? {
         let members = peers.all.filter { $0.key != node && $0.value.isLive && $0.value.published.hasRelayPorts }
         return sorted(Array(members.keys), for: node).first
     }

@@ -23,47 +23,33 @@ struct RestOffers: Sendable {
     /// An offer that arrives within this time after the own one may be the answer to that.
     private static let crossingTime = RoundTrip.limit * 2
 
-    /// The relays on which a path may rest. Empty if this node keeps a mapping to every peer.
-    static func places(_ relays: Relays, _ peers: PathTable.Rows, _ surroundings: Surroundings) -> [NodeID] {
-        guard surroundings.isBehindNAT, surroundings.contact == nil,
-            peers.all.values.count(where: \.published.isBehindNAT) >= maxMappings
-        else { return [] }
-        let places = relays.publicOnes(among: peers)
-        return places.count >= minRelays ? places : []
+    static func mayRest(_ node: NodeID, on path: Path, among peers: PeerPaths) -> Bool {
+        guard let relay = path.relay, places(among: peers).contains(relay) else { return false }
+        return mayRest(node, among: peers)
     }
 
-    /// False if the peer is on this node's private network, or relays this node's packets to another peer.
-    static func mayRest(_ node: NodeID, _ peers: PathTable.Rows, _ surroundings: Surroundings) -> Bool {
-        guard let peer = peers[node], peer.activity == .quiet, peer.works, peer.published.isBehindNAT,
-            peer.metering == .off, peer.avoided.isEmpty
-        else { return false }
-        if let last = peer.lastDirect, surroundings.rank(of: last, to: peer.published) <= .privateNetwork {
-            return false
-        }
-        return !peers.all.values.contains { $0.path.relay == node || $0.detour == node }
-    }
-
-    /// The peers whose turn it is for an offer. One that declines gets it ever less often.
-    func due(among peers: PathTable.Rows, _ surroundings: Surroundings, at now: Instant) -> [NodeID] {
-        let due = peers.all.filter { node, peer in
+    /// Returns the offers to send now, and counts them. A peer that declines gets them ever less often, each time
+    /// through another relay.
+    mutating func takeDue(among peers: PeerPaths, at now: Instant) -> [(node: NodeID, path: Path)] {
+        let places = Self.places(among: peers)
+        guard !places.isEmpty else { return [] }
+        let due = peers.rows.all.filter { node, peer in
             guard peer.use == .quiet, wokenAt[node].map({ now - $0 >= Self.wakingPause }) ?? true else { return false }
             guard let last = offers[node] else { return true }
             return now - last.sentAt >= Self.pauses.delay(after: last.count - 1)
         }
-        return Array(due.keys.sorted().filter { Self.mayRest($0, peers, surroundings) }.prefix(Self.offersAtOnce))
+        let chosen = due.keys.sorted().filter { Self.mayRest($0, among: peers) }.prefix(Self.offersAtOnce)
+        return chosen.map { node in
+            let turn = countOffer(to: node, at: now) % places.count
+            return (node, .relayed(by: peers.relays.sorted(places, for: node)[turn]))
+        }
     }
 
-    /// Whether the peer's offer calls for one in return.
-    func owesOffer(to node: NodeID, at now: Instant) -> Bool {
-        guard let last = offers[node] else { return true }
-        return now - last.sentAt >= Self.crossingTime
-    }
-
-    /// - Returns: how many offers came before this one.
-    mutating func countOffer(to node: NodeID, at now: Instant) -> Int {
-        let earlier = offers[node]?.count ?? 0
-        offers[node] = (count: earlier + 1, sentAt: now)
-        return earlier
+    /// Returns whether the peer's offer calls for one in return, and counts that one.
+    mutating func takeOfferInReturn(to node: NodeID, at now: Instant) -> Bool {
+        if let last = offers[node], now - last.sentAt < Self.crossingTime { return false }
+        countOffer(to: node, at: now)
+        return true
     }
 
     mutating func noteWaking(of node: NodeID, at now: Instant) {
@@ -74,5 +60,30 @@ struct RestOffers: Sendable {
     mutating func remove(_ node: NodeID) {
         offers[node] = nil
         wokenAt[node] = nil
+    }
+
+    /// The relays on which a path may rest. Empty if this node keeps a mapping to every peer.
+    private static func places(among peers: PeerPaths) -> [NodeID] {
+        guard peers.surroundings.isBehindNAT, peers.surroundings.contact == nil,
+            peers.rows.all.values.count(where: \.published.isBehindNAT) >= maxMappings
+        else { return [] }
+        let places = peers.relays.publicOnes(among: peers.rows)
+        return places.count >= minRelays ? places : []
+    }
+
+    /// False if the peer is on this node's private network, or relays this node's packets to another peer.
+    private static func mayRest(_ node: NodeID, among peers: PeerPaths) -> Bool {
+        guard let peer = peers[node], peer.activity == .quiet, peer.works, peer.published.isBehindNAT,
+            peer.metering == .off, peer.avoided.isEmpty
+        else { return false }
+        if let last = peer.lastDirect, peers.rank(of: .direct(last), to: peer) <= .privateNetwork { return false }
+        return !peers.rows.all.values.contains { $0.path.relay == node || $0.detour == node }
+    }
+
+    /// - Returns: how many offers came before this one.
+    @discardableResult private mutating func countOffer(to node: NodeID, at now: Instant) -> Int {
+        let earlier = offers[node]?.count ?? 0
+        offers[node] = (count: earlier + 1, sentAt: now)
+        return earlier
     }
 }

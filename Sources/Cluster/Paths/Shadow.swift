@@ -1542,7 +1542,7 @@ extension Shadow.PathTable {
         require("the moved ports", table.movedPorts, movedPorts)
         var (own, other) = (random, other)
         require("the random numbers", other.next(), own.next())
-        let view = table
+        let view = table.peers
         require("the minor changes", view.minorChanges, minorChanges)
         require("the observed endpoints", view.observedEndpoints, observedEndpoints)
         for node in peers.all.keys {

@@ -190,7 +190,7 @@ struct CheckIns: Sendable {
 
 extension CheckIns.Situation {
     /// Live candidates come first, then those with a public address. Among equals, the order is that of the fixed helpers.
-    init(of nodeID: NodeID, _ table: RecordTable, _ detector: FailureDetector, _ paths: PathTable, _ joiner: Joiner) {
+    init(of nodeID: NodeID, _ table: RecordTable, _ detector: FailureDetector, _ paths: PeerPaths, _ joiner: Joiner) {
         var ranked: [(order: (Int, Int, UInt64), node: NodeID)] = []
         var open: [(heard: Instant, node: NodeID)] = []
         for (node, member) in detector.members.all where member.contact == nil {

@@ -79,7 +79,7 @@ struct MeteredLinks: Sendable {
     func isCheckInDue(_ now: Instant) -> Bool { checkIns?.nextDeadline.map { $0 <= now } ?? false }
 
     mutating func checkIn(
-        _ situation: CheckIns.Situation, _ paths: PathTable, _ now: Instant, using random: inout SplitMix64
+        _ situation: CheckIns.Situation, _ paths: PeerPaths, _ now: Instant, using random: inout SplitMix64
     ) -> [Effect] {
         let hasMissed = checkIns?.hasMissed == true
         var effects: [Effect] = []
@@ -100,7 +100,7 @@ struct MeteredLinks: Sendable {
     }
 
     /// A member that is called in place of the contact must not be reached through it.
-    func destination(of node: NodeID, _ paths: PathTable, _ now: Instant) -> Destination? {
+    func destination(of node: NodeID, _ paths: PeerPaths, _ now: Instant) -> Destination? {
         guard node != contact, checkIns?.isCalling(node, at: now) == true, let endpoint = paths.directEndpoint(of: node)
         else { return paths.destination(of: node) }
         return Destination(endpoint)
@@ -109,7 +109,7 @@ struct MeteredLinks: Sendable {
     /// The roll that answers a ping. Nil unless a metered node calls, and this node can be its contact.
     static func roll(
         for sender: NodeID, at source: Destination, _ ledger: LeaseLedger?, _ detector: FailureDetector,
-        _ paths: PathTable
+        _ paths: PeerPaths
     ) -> Roll? {
         let isCaller = ledger?.table[sender]?.record.isMetered == true && source.forwarding == nil
         guard isCaller, let ledger, ledger.own.canBeContact, !paths.isNear(sender) else { return nil }

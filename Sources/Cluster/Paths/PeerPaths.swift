@@ -1,0 +1,236 @@
+internal import Addressing
+package import LeaseLedger
+
+/// What this node knows of its peers: the path to each, the evidence for it, and what searches have found.
+///
+/// Only `PathTable` changes it. A path and its evidence change in four ways: `prove`, `markLost`, `markFailed` and
+/// `reset`. The table's other parts and gossip read it, mostly through the queries in PeerPaths+Queries.swift.
+package struct PeerPaths: Sendable {
+    typealias Rows = OverlayDictionary<NodeID, PathTableRow>
+
+    /// This node's.
+    let nodeID: NodeID
+    private(set) var surroundings = Surroundings()
+    private(set) var rows = Rows()
+    private(set) var findings: [NodeID: PathTableRow.Findings] = [:]
+    private(set) var relays: Relays
+    /// Counts the changes of a `PathStatus` that are not worth a `changed`, such as the first proof of a plain address.
+    package private(set) var minorChanges: UInt64 = 0
+    /// The value of `minorChanges` after each peer's last one.
+    private var lastMinorChanges: [NodeID: UInt64] = [:]
+    private var detoured: Set<NodeID> = []
+    /// When this process last stalled. The answers to earlier questions say nothing about the round trip.
+    private var stalledAt = Instant.zero
+
+    init(nodeID: NodeID) {
+        self.nodeID = nodeID
+        relays = Relays(nodeID: nodeID)
+    }
+
+    subscript(node: NodeID) -> PathTableRow? { rows[node] }
+
+    // MARK: Paths and their evidence
+
+    /// Makes `path` the path in use. The peer has answered a question that was sent on it at `sentAt`.
+    /// - Returns: whether the answer has measured the round trip.
+    mutating func prove(_ path: Path, to node: NodeID, sentAt: Instant, _ now: Instant) -> Bool {
+        guard var peer = rows[node] else { return false }
+        if !peer.works || hasOldProof(peer, now) { noteMinorChange(of: node) }
+        let isMeasured = sentAt >= stalledAt
+        if isMeasured {
+            let sample = now - sentAt
+            if path == peer.path { peer.roundTrip.addSample(sample) } else { peer.roundTrip.restart(with: sample) }
+        }
+        peer.path = path
+        peer.evidence = .proven(at: now)
+        peer.hasMoved = false
+        peer.lastDirect = path.endpoint ?? peer.lastDirect
+        // Forgets the endpoint on the LAN, which the two nodes may no longer share.
+        if peer.metering == .near, path.relay != nil { peer.lastDirect = nil }
+        rows[node] = peer
+        return isMeasured
+    }
+
+    /// The peer has stopped answering. A live peer whose search has failed stays failed.
+    mutating func markLost(_ node: NodeID) {
+        guard let peer = rows[node], !peer.isLost || !peer.isLive else { return }
+        rows[node]?.evidence = .lost
+    }
+
+    /// A search has found no path.
+    mutating func markFailed(_ node: NodeID) { rows[node]?.evidence = .failed }
+
+    /// Replaces the path without a proof. The new one is untested, or lost from the start.
+    mutating func reset(_ node: NodeID, to path: Path, isLost: Bool) {
+        rows[node]?.path = path
+        rows[node]?.evidence = isLost ? .lost : .untested
+    }
+
+    mutating func noteStall(at now: Instant) { stalledAt = now }
+
+    mutating func noteMinorChange(of node: NodeID) {
+        minorChanges += 1
+        lastMinorChanges[node] = minorChanges
+    }
+
+    package func peersWithMinorChanges(since count: UInt64) -> [NodeID] {
+        count == minorChanges ? [] : lastMinorChanges.compactMap { $0.value > count ? $0.key : nil }
+    }
+
+    // MARK: Peers
+
+    /// - Parameter stored: the endpoint that an earlier instance has proven.
+    mutating func add(_ record: NodeRecord, stored: Endpoint?) {
+        rows[record.nodeID] = PathTableRow(record, stored: stored)
+    }
+
+    /// Applies a known peer's new record.
+    /// - Returns: whether the record rules out the path in use. The path is then the record's first endpoint, and lost.
+    mutating func update(_ record: NodeRecord) -> Bool {
+        let node = record.nodeID
+        guard let previous = rows[node] else { return false }
+        let published = PathTableRow.Published(record)
+        func isWithdrawn(_ endpoint: Endpoint?) -> Bool {
+            guard let endpoint, !published.endpoints.contains(endpoint) else { return false }
+            return endpoint.port == 0 || previous.published.endpoints.contains(endpoint)
+        }
+        rows[node]?.published = published
+        rows[node]?.roundTrip.isRemote = published.isRemote
+        if isWithdrawn(previous.lastDirect) { rows[node]?.lastDirect = nil }
+        let cannotUseRelay = previous.path.relay != nil && !published.provesPaths
+        guard isWithdrawn(previous.path.endpoint) || cannotUseRelay else { return false }
+        reset(node, to: .direct(record.endpoint), isLost: true)
+        rows[node]?.hasMoved = true
+        return true
+    }
+
+    /// Removes the peer's row. It stays a relay until `removeRelay`.
+    mutating func remove(_ node: NodeID) {
+        rows[node] = nil
+        findings[node] = nil
+        lastMinorChanges[node] = nil
+        detoured.remove(node)
+    }
+
+    mutating func replaceAll(with rows: Rows) {
+        self.rows = rows
+        self.rows[nodeID] = nil
+    }
+
+    mutating func setLiveness(of node: NodeID, isLive: Bool) { rows[node]?.isLive = isLive }
+
+    mutating func setActivity(_ activity: PathActivity, of node: NodeID) {
+        let wasQuiet = rows[node]?.activity == .quiet
+        rows[node]?.activity = activity
+        // The status changes, because the age of a quiet path's proof does not count.
+        if wasQuiet || activity == .quiet { noteMinorChange(of: node) }
+    }
+
+    mutating func setMetering(_ metering: PathTableRow.Metering, of node: NodeID) { rows[node]?.metering = metering }
+
+    /// Also drops what searches have found, because the routers will forget the pair's ports.
+    mutating func beginRest(of node: NodeID) {
+        rows[node]?.isResting = true
+        findings[node] = nil
+    }
+
+    mutating func endRest(of node: NodeID) {
+        if rows[node]?.isResting == true { rows[node]?.isResting = false }
+    }
+
+    // MARK: Relays and detours
+
+    /// - Returns: whether the peer was no relay until now.
+    @discardableResult mutating func addRelay(_ node: NodeID) -> Bool { relays.add(node) }
+
+    /// - Returns: whether the peer was a relay until now.
+    mutating func removeRelay(_ node: NodeID) -> Bool { relays.remove(node) }
+
+    mutating func setAvoided(_ paths: [Path], to node: NodeID) { rows[node]?.avoided = paths }
+
+    mutating func setDetour(_ relay: NodeID?, to node: NodeID) {
+        rows[node]?.detour = relay
+        if relay == nil { detoured.remove(node) } else { detoured.insert(node) }
+    }
+
+    /// The peers whose containers' packets take a detour through the relay, in the order of their IDs.
+    func detoured(through relay: NodeID) -> [NodeID] { detoured.filter { rows[$0]?.detour == relay }.sorted() }
+
+    // MARK: Findings
+
+    mutating func forgetFindings(of node: NodeID) { findings[node] = nil }
+
+    /// This node acts on a datagram that came on another path than the one in use, or on a lost one.
+    mutating func noteSourceTest(of node: NodeID, at now: Instant) {
+        findings[node, default: .init()].sourceTested = now
+    }
+
+    mutating func setSource(_ path: Path?, of node: NodeID) { findings[node]?.source = path }
+
+    mutating func noteEndOfSearch(for node: NodeID) {
+        guard let peer = rows[node] else { return }
+        findings[node]?.source = nil
+        findings[node]?.isOnlyRelayed = peer.works && peer.path.relay != nil
+    }
+
+    mutating func setRelayPort(_ endpoint: Endpoint, of node: NodeID) {
+        findings[node, default: .init()].relayPort = endpoint
+    }
+
+    /// - Returns: whether the pair had a port on a member with --relay-ports.
+    @discardableResult mutating func forgetRelayPort(of node: NodeID) -> Bool {
+        findings[node]?.relayPort.take() != nil
+    }
+
+    /// Other members see the peer at these endpoints.
+    /// - Returns: the usable endpoints that the last report did not contain.
+    mutating func noteReported(_ endpoints: [Endpoint], of node: NodeID) -> [Endpoint] {
+        guard let peer = rows[node] else { return [] }
+        let previous = findings[node]?.reported ?? []
+        let usable = endpoints.filter { surroundings.mayBePeer($0) && !peer.skips($0, nil, in: surroundings) }
+        findings[node, default: .init()].reported = usable
+        findings[node]?.wasIntroduced = true
+        if usable.first != previous.first, !carriesPackets(peer) { noteMinorChange(of: node) }
+        return usable.filter { !previous.contains($0) }
+    }
+
+    /// The peer sees this node at `endpoint`.
+    /// - Returns: whether that shows that this node's router has changed.
+    mutating func noteSeen(at endpoint: Endpoint, by node: NodeID) -> Bool {
+        let previous = findings[node]?.seenAs
+        findings[node, default: .init()].seenAs = endpoint
+        guard !surroundings.isOwn(endpoint.address) else { return false }
+        // A symmetric router shows each peer another port, so a new port alone does not mean that it has changed.
+        let isNewAddress = !surroundings.observed.contains { $0.address == endpoint.address }
+        let hasChangedForPeer = previous != nil && previous != endpoint
+        let isNewEndpoint = surroundings.observe(endpoint, insteadOf: previous)
+        return isNewEndpoint && (isNewAddress || hasChangedForPeer)
+    }
+
+    // MARK: This node
+
+    mutating func setOwnRecord(_ record: NodeRecord, overlay: IPv4Block) {
+        if record.publicName != nil, let last = surroundings.endpoints.first?.address, last != record.endpoint.address {
+            surroundings.previousNamedAddress = last
+        }
+        surroundings.endpoints = record.endpoints
+        surroundings.overlay = overlay
+        surroundings.isBehindNAT = record.isBehindNAT
+        surroundings.offersWireGuard = record.wireGuard != nil
+        surroundings.contact = record.contact
+        surroundings.pausesPaths = record.pausesPaths
+    }
+
+    mutating func setAddresses(_ addresses: [LocalAddress]) {
+        // A peer that saw this node at a previous address of its own did not see a router.
+        let lost = Set(surroundings.addresses.map(\.address)).subtracting(addresses.map(\.address))
+        for (node, found) in findings {
+            guard let seenAs = found.seenAs, lost.contains(seenAs.address) else { continue }
+            findings[node]?.seenAs = nil
+            noteMinorChange(of: node)
+        }
+        surroundings.addresses = addresses
+    }
+
+    mutating func setSeeds(_ endpoints: [Endpoint]) { surroundings.seeds = Set(endpoints) }
+}

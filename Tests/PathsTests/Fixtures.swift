@@ -1,0 +1,71 @@
+import Addressing
+import LeaseLedger
+
+@testable import Paths
+
+/// Far from zero, like a clock that has run since the boot.
+let start = Instant(nanoseconds: 1 << 40)
+
+extension NodeID {
+    static func node(_ number: UInt8) -> NodeID { NodeID(bits: UInt128(number) << 96 | 1) }
+}
+
+extension Endpoint {
+    /// A public address of this node.
+    static func open(_ number: UInt8) -> Endpoint { v4(0xC633_6400 + UInt32(number), port: 8473) }
+    /// Its address in a LAN of its own, and that LAN's router.
+    static func lan(_ number: UInt8) -> Endpoint { v4(0xC0A8_0002 + UInt32(number) << 8, port: 8473) }
+    static func router(_ number: UInt8) -> Endpoint { v4(0xCB00_7100 + UInt32(number), port: 20_000) }
+
+    private static func v4(_ bits: UInt32, port: UInt16) -> Endpoint {
+        Endpoint(address: .v4(IPv4Address(bits: bits)), port: port)
+    }
+}
+
+extension NodeRecord {
+    /// A node with a public address.
+    static func server(_ number: UInt8) -> NodeRecord {
+        var record = NodeRecord(
+            nodeID: .node(number), publicKey: [number], version: RecordVersion(sequence: 1, runNonce: 1),
+            name: "node-\(number)", fingerprint: 1, endpoint: .open(number), publicIP: Endpoint.open(number).address,
+            backend: .alloc, software: "test")
+        record.provesPaths = true
+        record.relaysPackets = true
+        return record
+    }
+
+    /// A node behind NAT.
+    static func site(_ number: UInt8) -> NodeRecord {
+        var record = server(number)
+        record.endpoint = .lan(number)
+        record.isBehindNAT = true
+        return record
+    }
+
+    /// The same node on a release that knows no probes.
+    var withoutProbes: NodeRecord {
+        var record = self
+        record.provesPaths = false
+        record.relaysPackets = false
+        return record
+    }
+}
+
+extension PeerPaths {
+    /// All peers are live, and their paths are untested.
+    init(of own: NodeRecord, _ others: NodeRecord...) throws {
+        self.init(nodeID: own.nodeID)
+        setOwnRecord(own, overlay: try IPv4Block(parsing: "10.244.0.0/16"))
+        setAddresses([LocalAddress(own.endpoint.address, prefixLength: own.isBehindNAT ? 24 : 32)])
+        for record in others {
+            add(record, stored: nil)
+            setLiveness(of: record.nodeID, isLive: true)
+        }
+    }
+
+    /// Proves the path with a round trip of 20 ms, as the table would.
+    mutating func reach(_ node: NodeID, on path: Path) {
+        _ = prove(path, to: node, sentAt: start + .milliseconds(-20), start)
+        if path.endpoint != nil { addRelay(node) }
+    }
+}

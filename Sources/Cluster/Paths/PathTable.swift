@@ -87,8 +87,7 @@ package struct PathTable: Sendable {
     private var reconnection = Reconnection()
     private var ports: SourcePorts
     private var challenges = Challenges()
-    private var pings = SentPings()
-    private var checks: [NodeID: Revalidation] = [:]
+    private var checks = PathChecks()
     private var searches: [NodeID: HolePunchSchedule] = [:]
     /// No search is due earlier.
     private var nextSearch: Instant?
@@ -130,7 +129,7 @@ package struct PathTable: Sendable {
         case .addresses(let addresses): updateAddresses(addresses, now)
         case .seeds(let endpoints): peers.setSeeds(endpoints)
         case .liveness(let node, let isLive): setLiveness(of: node, isLive: isLive, now)
-        case .pinged(let node, let sequence): pinged(node, sequence, now)
+        case .pinged(let node, let sequence): checks.notePing(sequence, to: node, among: peers, now)
         case .reprobed(let node): reprobe(node, now)
         case .heard(let node, let source): heard(node, from: source, now)
         case .beacon(let beacon, let source):
@@ -169,7 +168,7 @@ package struct PathTable: Sendable {
 
     private mutating func advance(_ now: Instant) {
         if let due = nextReview, due <= now { review(now) }
-        for (node, check) in checks.due(now) { advance(check, of: node, now) }
+        for node in checks.due(now) { advanceCheck(of: node, now) }
         if let due = nextSearch, due <= now { advanceSearches(now) }
         if let due = reconnection.nextDeadline, due <= now { reconnect(now) }
         if let due = ports.nextDeadline, due <= now {
@@ -187,7 +186,7 @@ package struct PathTable: Sendable {
     /// The latest time for the next `handle(.tick)`. Nil if only another input can change anything.
     package var nextDeadline: Instant? {
         [
-            checks.earliestDeadline, nextSearch, keepalives.nextDeadline, reconnection.nextDeadline, nextReview,
+            checks.nextDeadline, nextSearch, keepalives.nextDeadline, reconnection.nextDeadline, nextReview,
             ports.nextDeadline,
         ].lazy.compactMap { $0 }.min()
     }
@@ -200,7 +199,7 @@ package struct PathTable: Sendable {
     /// Removes all state of a peer. The paths through it are lost.
     package mutating func remove(_ node: NodeID, at now: Instant) -> [Effect] {
         peers.remove(node)
-        checks[node] = nil
+        checks.end(node)
         searches[node] = nil
         restOffers.remove(node)
         ports.remove(node)
@@ -231,7 +230,7 @@ package struct PathTable: Sendable {
         }
         guard previous != PathTableRow.Published(record) else { return }
         let isPathWithdrawn = peers.update(record)
-        if isPathWithdrawn { checks[node] = nil }
+        if isPathWithdrawn { checks.end(node) }
         let worksDirectly = peers[node]?.worksDirectly == true
         if !worksDirectly || previous.relaysPackets != record.relaysPackets { loseRelay(node, now) }
         if worksDirectly { peers.addRelay(node) }
@@ -240,7 +239,7 @@ package struct PathTable: Sendable {
         guard let peer = peers[node], peer.isLive else { return }
         if peer.hasMoved, peers.hasPlainAddress(peer), searches[node] == nil {
             // All nodes get this record at once. They let it spread first, and search only if their pings fail.
-            return check(node, now + Revalidation.interval)
+            return check(node, now + PathChecks.interval)
         }
         if previous.endpoints != peer.published.endpoints { check(node, now) }
         if !peers.isPlain(peer) { search(for: node, now) }
@@ -267,7 +266,7 @@ package struct PathTable: Sendable {
         guard let peer = peers[node], peer.isLive != isLive else { return }
         peers.setLiveness(of: node, isLive: isLive)
         if !isLive {
-            checks[node] = nil
+            checks.end(node)
             searches[node] = nil
             lose(node, now)
         } else if !peers.isPlain(peer) || peers.findings[node]?.wasIntroduced == true {
@@ -288,7 +287,7 @@ package struct PathTable: Sendable {
         lastReview = now
         let doubtful = peers.rows.all.filter { $0.value.isLive && ($0.value.isLost || !peers.isPlain($0.value)) }
         for (node, peer) in doubtful.sorted(by: { $0.key < $1.key }) {
-            if peer.worksDirectly, peer.published.isBehindNAT, checks[node]?.isAwake == true,
+            if peer.worksDirectly, peer.published.isBehindNAT, checks.isAwake(node),
                 let relay = nextRelays(for: node, peer).first
             {
                 // Tries a relay at once: containers wait, and the peer's router does not know the new address.
@@ -340,7 +339,7 @@ package struct PathTable: Sendable {
         } else {
             return
         }
-        checks[node] = nil
+        checks.end(node)
         searches[node] = nil
         loseRelay(node, now)
         if peer.isLive { search(for: node, now) }
@@ -389,44 +388,22 @@ package struct PathTable: Sendable {
 
     // MARK: The path in use
 
-    private mutating func pinged(_ node: NodeID, _ sequence: UInt32, _ now: Instant) {
-        guard let peer = peers[node], peer.policy.isKeptUp else { return }
-        pings.add(sequence, to: node, on: peer.path, now)
-        guard checks[node] == nil else { return }
-        let count = peer.isLive && !peer.isLost ? Revalidation.pings : 0
-        checks[node] = Revalidation(pingsLeft: count, deadline: now + peer.timeout(isAwake: false))
-    }
-
     private mutating func check(_ node: NodeID, isAwake: Bool = false, _ start: Instant) {
-        // A check that still waits for the answer to the failure detector's ping begins at once if packets are missed.
-        let mayBegin = checks[node].map { isAwake && !$0.isAwake && $0.pingsLeft == Revalidation.pings } ?? true
-        guard mayBegin, peers[node]?.policy.isKeptUp == true else { return }
-        checks[node] = Revalidation(pingsLeft: Revalidation.pings, deadline: start, isAwake: isAwake)
+        checks.begin(node, isAwake: isAwake, among: peers, at: start)
     }
 
-    private mutating func advance(_ check: Revalidation, of node: NodeID, _ now: Instant) {
-        guard check.pingsLeft > 0, let peer = peers[node], let destination = peers.destination(of: node) else {
-            checks[node] = nil
-            return lose(node, now)
-        }
-        let sequence = UInt32(truncatingIfNeeded: random.next())
-        pings.add(sequence, to: node, on: peer.path, now)
-        checks[node]?.pingsLeft -= 1
-        checks[node]?.pingedAt = check.pingedAt ?? now
-        let interval = max(Revalidation.interval, check.isAwake ? .zero : peer.roundTrip.timeout / Revalidation.pings)
-        checks[node]?.deadline = now + (check.pingsLeft > 1 ? interval : peer.timeout(isAwake: check.isAwake))
-        effects.append(.ping(node, sequence: sequence, to: destination))
-        if let rival = check.rival, check.pingsLeft == Revalidation.pings - 1 { probe(node, on: rival, now) }
-    }
-
-    /// Checks the path, and probes `rival` meanwhile. The peer has moved, or has lost this path, and on a slow link a
-    /// whole check and then a search would take seconds.
     private mutating func check(_ node: NodeID, against rival: Path, _ now: Instant) {
-        check(node, isAwake: true, now)
-        guard peers[node]?.policy.probesRivals == true else { return }
-        guard let check = checks[node], check.rival == nil, rival != peers[node]?.path else { return }
-        checks[node]?.rival = rival
-        if check.pingsLeft <= Revalidation.pings - 2 { probe(node, on: rival, now) }
+        let isRivalDue = checks.begin(node, against: rival, among: peers, now)
+        if isRivalDue { probe(node, on: rival, now) }
+    }
+
+    private mutating func advanceCheck(of node: NodeID, _ now: Instant) {
+        switch checks.step(for: node, among: peers, now, using: &random) {
+        case .ping(let sequence, let destination, let rival):
+            effects.append(.ping(node, sequence: sequence, to: destination))
+            if let rival { probe(node, on: rival, now) }
+        case .failed: lose(node, now)
+        }
     }
 
     private mutating func lose(_ node: NodeID, _ now: Instant) {
@@ -483,7 +460,7 @@ package struct PathTable: Sendable {
         let isMeasured = peers.prove(path, to: node, sentAt: sentAt, now)
         guard let peer = peers[node] else { return }
         if isMeasured { effects.append(.measured(node, peer.roundTrip)) }
-        checks[node] = nil
+        checks.end(node)
         defer { reviewMetering(of: node, now) }
         guard path != previous.path || !previous.works else { return }
         if path != previous.path || previous.isLost || !peers.isPlain(peer) { effects.append(.changed(node)) }
@@ -690,7 +667,7 @@ package struct PathTable: Sendable {
     private mutating func acknowledged(_ sequence: UInt32, by node: NodeID, from source: Destination, _ now: Instant) {
         guard let peer = peers[node] else { return }
         effects += ports.noteAcknowledgement(sequence, by: node, from: source.endpoint, now)
-        if let ping = pings.remove(sequence, answeredBy: node, now) {
+        if let ping = checks.takePing(sequence, answeredBy: node, now) {
             guard ping.path == peer.path, source.path.relay == peer.path.relay else { return }
             prove(peer.path, to: node, sentAt: ping.sentAt, now)
         } else if let open = challenges.close(UInt64(sequence), by: node, now), open.question == .ping(source.endpoint)
@@ -727,7 +704,7 @@ package struct PathTable: Sendable {
             // Checks the direct path: the peer has none, whatever this node believes.
             if !peer.isLost, peer.path.endpoint != nil { check(node, isAwake: true, now) }
             // Tries the relay only if the check is failing. Otherwise the two would keep answering probes with probes.
-            if checks[node]?.isFailing(peer.roundTrip, now) == true { check(node, against: source.path, now) }
+            if checks.isFailing(node, among: peers, now) { check(node, against: source.path, now) }
             searches[node]?.join(peer.roundTrip, now)
             nextSearch = searches.isEmpty ? nil : now
         } else {
@@ -759,9 +736,7 @@ package struct PathTable: Sendable {
         if offersRest { return rest(node, on: probed.path, sentAt: open.sentAt, now) }
         // Ignores the answer to a search from before the rest.
         if peer.isResting { return }
-        if let check = checks[node], check.rival == probed.path, check.isFailing(peer.roundTrip, now) {
-            lose(node, now)
-        }
+        if checks.rival(of: node) == probed.path, checks.isFailing(node, among: peers, now) { lose(node, now) }
         prove(probed.path, to: node, sentAt: open.sentAt, now)
         if probed.forwarding == nil {
             if peers[node]?.path == probed.path { noteSeen(at: proof.seenAt, by: node, now) }

@@ -102,11 +102,6 @@ package struct PathTableRow: Sendable {
     var works: Bool { if case .proven = evidence { true } else { false } }
     /// The contact through which the path leads while it is idle.
     var goBetween: NodeID? { if case .onDemand(let contact) = metering { contact } else { nil } }
-    /// How long to wait for the answer to a ping.
-    /// - Parameter isAwake: whether packets have just passed the modems on the path.
-    func timeout(isAwake: Bool) -> Duration {
-        max(Revalidation.timeout, roundTrip.timeout, isAwake ? .zero : policy.wakeUpTime)
-    }
     var worksDirectly: Bool { works && path.endpoint != nil }
     var lacksDetour: Bool { detour == nil && avoids(path) }
     /// Whether the containers' packets have no path until a relay is found.
@@ -150,35 +145,6 @@ package struct PathTableRow: Sendable {
             candidates.append(endpoint)
         }
         return candidates
-    }
-}
-
-/// The test of the path in use: pings until one is answered.
-struct Revalidation: Sendable, Expiring {
-    var pingsLeft: Int
-    var deadline: Instant
-    /// Whether packets have just passed the modems on the path.
-    var isAwake = false
-    /// When its first ping left.
-    var pingedAt: Instant?
-    /// Another path that is probed meanwhile. It takes over if it answers while the check is failing.
-    var rival: Path?
-
-    static let pings = 4
-    static let interval = Duration.milliseconds(200)
-    /// The shortest wait for the answer to the failure detector's ping, and to the last ping of a check.
-    static let timeout = Duration.milliseconds(600)
-
-    mutating func delay(by span: Duration) {
-        deadline = deadline + span
-        pingedAt = pingedAt.map { $0 + span }
-    }
-
-    /// Whether two pings are unanswered, and the first one is overdue. That alone may be a full queue, but not if a later
-    /// probe on another path has passed it. So the margin is smaller than a time-out's.
-    func isFailing(_ roundTrip: RoundTrip, _ now: Instant) -> Bool {
-        guard pingsLeft <= Self.pings - 2, let pingedAt else { return false }
-        return now - pingedAt >= (roundTrip.smoothed ?? roundTrip.timeout) + Self.interval / 2
     }
 }
 

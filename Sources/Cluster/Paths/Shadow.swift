@@ -1552,3 +1552,9 @@ extension Shadow.PathTable {
         }
     }
 }
+
+extension PathTableRow {
+    fileprivate func timeout(isAwake: Bool) -> Duration {
+        max(Shadow.Revalidation.timeout, roundTrip.timeout, isAwake ? .zero : policy.wakeUpTime)
+    }
+}

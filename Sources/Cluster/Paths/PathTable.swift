@@ -88,10 +88,7 @@ package struct PathTable: Sendable {
     private var ports: SourcePorts
     private var challenges = Challenges()
     private var checks = PathChecks()
-    private var searches: [NodeID: HolePunchSchedule] = [:]
-    /// No search is due earlier.
-    private var nextSearch: Instant?
-    private var rounds = WorkBudget(burst: 16, interval: .microseconds(1_250))
+    private var searches = HolePuncher()
     /// When all paths are tested, because this node has moved, and when that last happened.
     private var nextReview: Instant?
     private var lastReview: Instant?
@@ -101,10 +98,6 @@ package struct PathTable: Sendable {
 
     private static let reviewPause = Duration.seconds(1)
     private static let sourcePause = Duration.milliseconds(250)
-    private static let roundPause = Duration.milliseconds(20)
-    private static let relaysPerRound = 2
-    /// The rounds of a search while a relay carries the packets, and the peer probes too.
-    private static let introducedRounds = 3
     /// Anybody on the way can repeat a beacon, and the probes cost the metered node.
     private static let beaconPause = Duration.seconds(10)
 
@@ -156,7 +149,7 @@ package struct PathTable: Sendable {
             checks.delayAll(by: span)
             searches.delayAll(by: span)
         case .delayed(let delay):
-            rounds.noteDelay(delay, at: now)
+            searches.noteDelay(delay, at: now)
             challenges.noteDelay(delay, at: now)
         case .tick: advance(now)
         }
@@ -169,7 +162,7 @@ package struct PathTable: Sendable {
     private mutating func advance(_ now: Instant) {
         if let due = nextReview, due <= now { review(now) }
         for node in checks.due(now) { advanceCheck(of: node, now) }
-        if let due = nextSearch, due <= now { advanceSearches(now) }
+        if let due = searches.nextDeadline, due <= now { advanceSearches(now) }
         if let due = reconnection.nextDeadline, due <= now { reconnect(now) }
         if let due = ports.nextDeadline, due <= now {
             let owners = ownersOfMovedEndpoints
@@ -186,7 +179,7 @@ package struct PathTable: Sendable {
     /// The latest time for the next `handle(.tick)`. Nil if only another input can change anything.
     package var nextDeadline: Instant? {
         [
-            checks.nextDeadline, nextSearch, keepalives.nextDeadline, reconnection.nextDeadline, nextReview,
+            checks.nextDeadline, searches.nextDeadline, keepalives.nextDeadline, reconnection.nextDeadline, nextReview,
             ports.nextDeadline,
         ].lazy.compactMap { $0 }.min()
     }
@@ -200,7 +193,7 @@ package struct PathTable: Sendable {
     package mutating func remove(_ node: NodeID, at now: Instant) -> [Effect] {
         peers.remove(node)
         checks.end(node)
-        searches[node] = nil
+        searches.end(node)
         restOffers.remove(node)
         ports.remove(node)
         loseRelay(node, now)
@@ -237,7 +230,7 @@ package struct PathTable: Sendable {
         effects.append(.changed(node))
         reviewMetering(of: node, now)
         guard let peer = peers[node], peer.isLive else { return }
-        if peer.hasMoved, peers.hasPlainAddress(peer), searches[node] == nil {
+        if peer.hasMoved, peers.hasPlainAddress(peer), !searches.contains(node) {
             // All nodes get this record at once. They let it spread first, and search only if their pings fail.
             return check(node, now + PathChecks.interval)
         }
@@ -267,7 +260,7 @@ package struct PathTable: Sendable {
         peers.setLiveness(of: node, isLive: isLive)
         if !isLive {
             checks.end(node)
-            searches[node] = nil
+            searches.end(node)
             lose(node, now)
         } else if !peers.isPlain(peer) || peers.findings[node]?.wasIntroduced == true {
             search(for: node, now)
@@ -288,7 +281,7 @@ package struct PathTable: Sendable {
         let doubtful = peers.rows.all.filter { $0.value.isLive && ($0.value.isLost || !peers.isPlain($0.value)) }
         for (node, peer) in doubtful.sorted(by: { $0.key < $1.key }) {
             if peer.worksDirectly, peer.published.isBehindNAT, checks.isAwake(node),
-                let relay = nextRelays(for: node, peer).first
+                let relay = searches.takeRelays(for: node, among: peers).first
             {
                 // Tries a relay at once: containers wait, and the peer's router does not know the new address.
                 check(node, against: .relayed(by: relay), now)
@@ -340,7 +333,7 @@ package struct PathTable: Sendable {
             return
         }
         checks.end(node)
-        searches[node] = nil
+        searches.end(node)
         loseRelay(node, now)
         if peer.isLive { search(for: node, now) }
     }
@@ -363,10 +356,7 @@ package struct PathTable: Sendable {
         guard peer.isLive, !peer.isLost else { return }
         check(node, now)
         guard peer.path.relay != nil else { return }
-        guard searches[node] != nil else { return search(for: node, now) }
-        // Brings one search forward. Nothing has changed, so the pauses stay long.
-        searches[node]?.join(peer.roundTrip, now)
-        nextSearch = now
+        if searches.contains(node) { searches.bringForward(node, among: peers, now) } else { search(for: node, now) }
     }
 
     /// - Returns: whether this node agrees.
@@ -382,7 +372,7 @@ package struct PathTable: Sendable {
     private mutating func rest(_ node: NodeID, on path: Path, sentAt: Instant, _ now: Instant) {
         guard RestOffers.mayRest(node, on: path, among: peers) else { return }
         peers.beginRest(of: node)
-        searches[node] = nil
+        searches.end(node)
         prove(path, to: node, sentAt: sentAt, now)
     }
 
@@ -409,7 +399,7 @@ package struct PathTable: Sendable {
     private mutating func lose(_ node: NodeID, _ now: Instant) {
         guard let peer = peers[node], peer.policy.isKeptUp else { return }
         peers.endRest(of: node)
-        if peer.isLive, !peer.isLost || searches[node] == nil { search(for: node, now) }
+        if peer.isLive, !peer.isLost || !searches.contains(node) { search(for: node, now) }
         peers.markLost(node)
         guard !peer.isLost else { return }
         effects.append(.changed(node))
@@ -424,7 +414,7 @@ package struct PathTable: Sendable {
     private mutating func loseRelay(_ relay: NodeID, _ now: Instant) {
         let wasReached = peers.removeRelay(relay)
         // Loses the paths through this relay. Each has a search, which never ends for a relayed peer, or it rests.
-        for node in searches.keys.filter({ peers[$0]?.path == .relayed(by: relay) }).sorted() { lose(node, now) }
+        for node in searches.targets.filter({ peers[$0]?.path == .relayed(by: relay) }).sorted() { lose(node, now) }
         for node in peers.detoured(through: relay) { setDetour(nil, to: node, now) }
         guard wasReached, peers[relay]?.published.isBehindNAT != true else { return }
         let hasEnoughRelays = peers.relays.publicOnes(among: peers.rows).count >= RestOffers.minRelays
@@ -466,15 +456,17 @@ package struct PathTable: Sendable {
         if path != previous.path || previous.isLost || !peers.isPlain(peer) { effects.append(.changed(node)) }
         if peers.carriesPackets(peer) { peers.forgetRelayPort(of: node) }
         if peer.mayPassFirewall { keepalives.start(at: now + Keepalives.interval) }
-        if peer.isLive, !peer.isResting, searches[node] == nil, !peers.isBest(peer) || peer.lacksDetour {
+        if peer.isLive, !peer.isResting, !searches.contains(node), !peers.isBest(peer) || peer.lacksDetour {
             search(for: node, now)
         }
         if surroundings.isBehindNAT, !peers.carriesPackets(peer) { reconnection.noteLoss(now) }
         guard path.endpoint != nil else { return loseRelay(node, now) }
         // Restarts the searches that lack a relay, because this peer may be one.
-        guard peers.addRelay(node), previous.isLost || peers.relays.reached.count <= Self.relaysPerRound else { return }
-        let waiting = searches.filter { $0.value.round == 0 && peers[$0.key]?.needsRelay == true }
-        for other in waiting.keys.sorted() { search(for: other, now) }
+        guard peers.addRelay(node), previous.isLost || peers.relays.reached.count <= HolePuncher.relaysPerRound else {
+            return
+        }
+        let waiting = searches.targets.filter { searches.isPausing($0) && peers[$0]?.needsRelay == true }
+        for other in waiting.sorted() { search(for: other, now) }
     }
 
     /// A datagram on another path than the one in use suggests that the peer has moved, or has found a better path.
@@ -501,110 +493,58 @@ package struct PathTable: Sendable {
 
     private mutating func search(for node: NodeID, _ now: Instant) {
         peers.endRest(of: node)
-        searches[node, default: HolePunchSchedule(at: now)].restart(now)
-        nextSearch = now
+        searches.restart(node, now)
     }
 
     private mutating func advanceSearches(_ now: Instant) {
-        let due = searches.due(now).sorted { $0.value.deadline < $1.value.deadline }
-        for (node, search) in due where rounds.spend(at: now) { advance(search, of: node, now) }
-        nextSearch = searches.earliestDeadline.map { $0 <= now ? now + Self.roundPause : $0 }
-    }
-
-    private mutating func advance(_ search: HolePunchSchedule, of node: NodeID, _ now: Instant) {
-        guard let peer = peers[node] else { return searches[node] = nil }
-        guard peer.policy.isKeptUp else { return searchLAN(for: node, peer, now) }
-        // Only a proof tells this node where the peer sees it.
-        let lacksAddress = surroundings.isBehindNAT && peer.published.provesPaths && peers.findings[node]?.seenAs == nil
-        let hasBestPath = peer.works && peers.isBest(peer)
-        if hasBestPath, !lacksAddress, !peer.lacksDetour {
-            searches[node] = nil
-            return
-        }
-        // The peer must open its router, unless the only better candidates are the endpoints in its record.
-        let needsPeer = !peer.works || peers.rank(of: peer.path, to: peer) > .translated
-        guard search.round < roundCount(of: search, for: peer, needsPeer: needsPeer) else {
-            return finishSearch(for: node, peer, now)
-        }
-        searches[node]?.finishRound(peer.roundTrip, now)
-        // The path in use is probed too if the peer must learn that it is behind NAT. It forgets that with its database.
-        let isUnaware =
-            peer.published.provesPaths && !peer.published.isBehindNAT
-            && peers.rank(of: peer.path, to: peer) == .translated
-        let probesPathInUse = lacksAddress || isUnaware
-        for endpoint in peer.candidates(peers.findings[node], in: surroundings) {
-            let path = Path.direct(endpoint)
-            let isWanted = probesPathInUse && path == peer.path
-            if isWanted || peers.isBetter(path, for: peer) { probe(node, on: path, now) }
-        }
-        let needsRelay = needsPeer && (!search.isIntroduced || !peers.carriesPackets(peer))
-        guard needsRelay || peer.lacksDetour else { return }
-        for member in nextRelays(for: node, peer) {
-            if peer.published.provesPaths, peers[member]?.published.provesPaths == true {
-                probe(node, on: .relayed(by: member), now)
-            } else if peer.published.isBehindNAT, surroundings.isBehindNAT {
-                ask(member, about: node, relayed: false, now)
+        for node in searches.takeDue(now) {
+            switch searches.step(for: node, among: peers, now) {
+            case .probe(let paths, let members):
+                for path in paths { probe(node, on: path, now) }
+                for member in members { introduce(node, through: member, now) }
+            case .probeLAN(let paths):
+                for path in paths { probe(node, on: path, now) }
+                searches.pause(node, among: peers, now, using: &random)
+            case .done: break
+            case .exhausted: finishSearch(for: node, now)
             }
         }
+        searches.reschedule(now)
     }
 
-    /// How many rounds the search has.
-    private func roundCount(of search: HolePunchSchedule, for peer: PathTableRow, needsPeer: Bool) -> Int {
-        if peer.lacksDetour { return HolePunchSchedule.maxRounds }
-        if !needsPeer { return 1 }
-        if peers.carriesPackets(peer), search.isIntroduced { return Self.introducedRounds }
-        return HolePunchSchedule.maxRounds
+    private mutating func introduce(_ node: NodeID, through member: NodeID, _ now: Instant) {
+        guard let peer = peers[node] else { return }
+        if peer.published.provesPaths, peers[member]?.published.provesPaths == true {
+            probe(node, on: .relayed(by: member), now)
+        } else if peer.published.isBehindNAT, surroundings.isBehindNAT {
+            ask(member, about: node, relayed: false, now)
+        }
     }
 
-    /// Probes only the candidates on this machine's LAN. The peer may be there, or on another site with its addresses.
-    private mutating func searchLAN(for node: NodeID, _ peer: PathTableRow, _ now: Instant) {
-        let paths = peer.candidates(nil, in: surroundings).map(Path.direct).filter { peers.isOnLAN($0, to: peer) }
-        guard !paths.isEmpty else { return searches[node] = nil }
-        for path in paths { probe(node, on: path, now) }
-        searches[node]?.finishRound(peer.roundTrip, now)
-        let longest = max(peer.policy.searchPause.lost, .seconds(searches.count * 6))
-        searches[node]?.finish(longestPause: longest, now, using: &random)
-    }
-
-    private mutating func finishSearch(for node: NodeID, _ peer: PathTableRow, _ now: Instant) {
+    private mutating func finishSearch(for node: NodeID, _ now: Instant) {
+        guard let peer = peers[node] else { return }
         if !peer.works, peer.evidence != .failed {
             peers.markFailed(node)
             effects.append(.changed(node))
         }
-        let policy = peer.policy
-        if !peer.works, policy.isOnDemand { effects.append(.failed(node)) }
+        if !peer.works, peer.policy.isOnDemand { effects.append(.failed(node)) }
         peers.noteEndOfSearch(for: node)
         if !peer.worksDirectly, !peers.hasMeteredEnd(peer) { tryNewFlows(to: node, peer, now) }
-        // Brings forward the searches that can end a hold-down. On a quiet path, they are up to an hour apart.
-        for held in ports.heldDownPeers(at: now) where peers.lacksPath(node) {
-            if let roundTrip = peers[held]?.roundTrip { searches[held]?.join(roundTrip, now) }
+        if peers.lacksPath(node) {
+            // Brings forward the searches that can end a hold-down. On a quiet path, they are up to an hour apart.
+            for held in ports.heldDownPeers(at: now) { searches.bringForward(held, among: peers, now) }
         }
-        // In a large cluster, all searches together send a few datagrams a second.
-        let share = Duration.seconds(searches.count * (peer.worksDirectly ? 2 : 6))
-        var longest = max(share, peer.works ? policy.searchPause.working : policy.searchPause.lost)
+        var pauseLimit: Duration?
         if !peers.carriesPackets(peer), peer.published.isBehindNAT || surroundings.isBehindNAT {
             // Asks again and again, because a member that was restarted opens its ports only when it is asked.
             if let member = peers.relays.memberWithPorts(for: node, among: peers.rows) {
                 ask(member, about: node, relayed: true, now)
-                longest = .seconds(30)
+                pauseLimit = .seconds(30)
             } else if peers.forgetRelayPort(of: node) {
                 effects.append(.changed(node))
             }
         }
-        searches[node]?.finish(longestPause: longest, now, using: &random)
-    }
-
-    /// The members to try in this round. Later rounds and searches try all others.
-    private mutating func nextRelays(for node: NodeID, _ peer: PathTableRow) -> [NodeID] {
-        guard !peer.policy.isOnDemand else { return peer.goBetween.map { [$0] } ?? [] }
-        if let contact = surroundings.contact { return [contact] }
-        let known = [peer.path.relay, peers.findings[node]?.source?.relay, peer.published.contact]
-        let tried = searches[node]?.triedRelays ?? []
-        let ranked = peers.relays.ranked(for: node, known: known, except: tried, among: peers.rows)
-        let count = peers.carriesPackets(peer) && tried.isEmpty ? 1 : Self.relaysPerRound
-        let chosen = Array(ranked.prefix(count))
-        searches[node]?.triedRelays = ranked.count > count ? tried.union(chosen) : []
-        return chosen
+        searches.pause(node, limit: pauseLimit, among: peers, now, using: &random)
     }
 
     private mutating func probe(_ node: NodeID, on path: Path, offersRest: Bool = false, _ now: Instant) {
@@ -705,8 +645,7 @@ package struct PathTable: Sendable {
             if !peer.isLost, peer.path.endpoint != nil { check(node, isAwake: true, now) }
             // Tries the relay only if the check is failing. Otherwise the two would keep answering probes with probes.
             if checks.isFailing(node, among: peers, now) { check(node, against: source.path, now) }
-            searches[node]?.join(peer.roundTrip, now)
-            nextSearch = searches.isEmpty ? nil : now
+            searches.bringForward(node, among: peers, now)
         } else {
             noteSeen(at: probe.sentTo, by: node, now)
         }
@@ -741,11 +680,9 @@ package struct PathTable: Sendable {
         if probed.forwarding == nil {
             if peers[node]?.path == probed.path { noteSeen(at: proof.seenAt, by: node, now) }
         } else {
-            searches[node]?.isIntroduced = true
-            if peers.rank(of: probed.path, to: peer) == .relayed, !peer.avoids(probed.path) {
-                searches[node]?.triedRelays = []
-                if !peer.avoided.isEmpty, peer.detour == nil { setDetour(probed.path.relay, to: node, now) }
-            }
+            let suffices = peers.rank(of: probed.path, to: peer) == .relayed && !peer.avoids(probed.path)
+            searches.noteIntroduction(to: node, relaySuffices: suffices)
+            if suffices, !peer.avoided.isEmpty, peer.detour == nil { setDetour(probed.path.relay, to: node, now) }
             noteReported(proof.candidates, of: node, now)
         }
     }
@@ -797,7 +734,7 @@ package struct PathTable: Sendable {
     /// A search has found no direct path, but a new flow might reach the peer.
     private mutating func tryNewFlows(to node: NodeID, _ peer: PathTableRow, _ now: Instant) {
         // Any peer without a path may need this one as its relay, and a relay has to be reached directly.
-        let relaysSuffice = peers.carriesPackets(peer) && !searches.keys.contains(where: peers.lacksPath)
+        let relaysSuffice = peers.carriesPackets(peer) && !searches.targets.contains(where: peers.lacksPath)
         ports.noteFailedSearch(for: node, relaysSuffice: relaysSuffice, now)
         // Two peers behind one router may share the endpoint. Moving the flow would cut off the peer that answers there.
         let endpoints = endpointsForSparePort(of: node).filter { endpoint in

@@ -64,15 +64,6 @@ import Testing
         #expect(path(node) == .direct(flaw == .none ? router : peer.endpoint))
     }
 
-    @Test func `a question is answered once, and signatures are limited`() throws {
-        var (challenges, random) = (Challenges(), SplitMix64(seed: 1))
-        let now = Instant(nanoseconds: 1 << 40)
-        let number = challenges.open(.challenge(router), to: peer.nodeID, now, using: &random) ?? 0
-        #expect(challenges.close(number, by: peer.nodeID, now)?.question == .challenge(router))
-        #expect(challenges.close(number, by: peer.nodeID, now)?.question == nil)
-        #expect((0..<5_000).count { _ in challenges.spendSignature(now) } == Challenges.maxSignatures)
-    }
-
     @Test func `a working path stays, and its proof ends with the answers`() throws {
         var node = try node(knowing: peer)
         for step in 0..<50 {

@@ -79,14 +79,12 @@ package struct PathTable: Sendable {
     }
 
     package private(set) var peers: PeerPaths
-    private let identity: LeaseLedger.Identity
-    private let verify: SignatureCheck
     private var random: SplitMix64
     private var restOffers = RestOffers()
     private var keepalives: Keepalives
     private var reconnection = Reconnection()
     private var ports: SourcePorts
-    private var challenges = Challenges()
+    private var proofs: ProofExchange
     private var checks = PathChecks()
     private var searches = HolePuncher()
     /// When all paths are tested, because this node has moved, and when that last happened.
@@ -108,8 +106,7 @@ package struct PathTable: Sendable {
     ) {
         shadow = Shadow.PathTable(identity: identity, verify: verify, seed: seed, movedPorts: movedPorts)
         ports = SourcePorts(moved: movedPorts)
-        self.identity = identity
-        self.verify = verify
+        proofs = ProofExchange(identity: identity, verify: verify)
         random = SplitMix64(seed: seed)
         peers = PeerPaths(nodeID: identity.nodeID)
         keepalives = Keepalives(runNonce: identity.runNonce)
@@ -150,7 +147,7 @@ package struct PathTable: Sendable {
             searches.delayAll(by: span)
         case .delayed(let delay):
             searches.noteDelay(delay, at: now)
-            challenges.noteDelay(delay, at: now)
+            proofs.noteDelay(delay, at: now)
         case .tick: advance(now)
         }
         let expected = shadow.handle(input, at: now)
@@ -501,7 +498,9 @@ package struct PathTable: Sendable {
             switch searches.step(for: node, among: peers, now) {
             case .probe(let paths, let members):
                 for path in paths { probe(node, on: path, now) }
-                for member in members { introduce(node, through: member, now) }
+                for member in members {
+                    effects += proofs.introduce(node, through: member, among: peers, now, using: &random)
+                }
             case .probeLAN(let paths):
                 for path in paths { probe(node, on: path, now) }
                 searches.pause(node, among: peers, now, using: &random)
@@ -510,15 +509,6 @@ package struct PathTable: Sendable {
             }
         }
         searches.reschedule(now)
-    }
-
-    private mutating func introduce(_ node: NodeID, through member: NodeID, _ now: Instant) {
-        guard let peer = peers[node] else { return }
-        if peer.published.provesPaths, peers[member]?.published.provesPaths == true {
-            probe(node, on: .relayed(by: member), now)
-        } else if peer.published.isBehindNAT, surroundings.isBehindNAT {
-            ask(member, about: node, relayed: false, now)
-        }
     }
 
     private mutating func finishSearch(for node: NodeID, _ now: Instant) {
@@ -538,7 +528,7 @@ package struct PathTable: Sendable {
         if !peers.carriesPackets(peer), peer.published.isBehindNAT || surroundings.isBehindNAT {
             // Asks again and again, because a member that was restarted opens its ports only when it is asked.
             if let member = peers.relays.memberWithPorts(for: node, among: peers.rows) {
-                ask(member, about: node, relayed: true, now)
+                effects += proofs.ask(member, about: node, relayed: true, now, using: &random)
                 pauseLimit = .seconds(30)
             } else if peers.forgetRelayPort(of: node) {
                 effects.append(.changed(node))
@@ -548,34 +538,7 @@ package struct PathTable: Sendable {
     }
 
     private mutating func probe(_ node: NodeID, on path: Path, offersRest: Bool = false, _ now: Instant) {
-        guard let peer = peers[node], peers.mayTry(path, to: peer),
-            let destination = peers.destination(of: node, on: path)
-        else { return }
-        let endpoint = destination.endpoint
-        if peer.published.provesPaths {
-            let question = Challenges.Question.probe(destination, offersRest: offersRest)
-            guard let number = challenges.open(question, to: node, now, using: &random) else { return }
-            let candidates = path.relay == nil || offersRest ? [] : surroundings.observed
-            let probe = PathChallenge(
-                number: number, target: node, sentTo: endpoint, candidates: candidates, offersRest: offersRest)
-            effects.append(.send(.probe(probe), to: destination))
-        } else if path.relay != nil {
-            return
-        } else if (peer.published.endpoints + (peers.findings[node]?.reported ?? [])).contains(endpoint)
-            || endpoint == peer.lastDirect
-        {
-            // Sends a ping. The peer would answer a challenge where it reaches this node, and it may not reach it yet.
-            guard let number = challenges.open(.ping(endpoint), to: node, now, using: &random) else { return }
-            effects.append(.ping(node, sequence: UInt32(truncatingIfNeeded: number), to: destination))
-        } else if let number = challenges.open(.challenge(endpoint), to: node, now, using: &random) {
-            effects.append(.send(.challenge(number: number, endpoint: endpoint), to: destination))
-        }
-    }
-
-    private mutating func ask(_ member: NodeID, about node: NodeID, relayed: Bool, _ now: Instant) {
-        guard let number = challenges.open(.endpoint(of: node, relayed: relayed), to: member, now, using: &random)
-        else { return }
-        effects.append(.ask(member, about: node, relayed: relayed, number: number))
+        effects += proofs.probe(node, on: path, offersRest: offersRest, among: peers, now, using: &random)
     }
 
     // MARK: Messages
@@ -583,24 +546,21 @@ package struct PathTable: Sendable {
     private mutating func receive(
         _ message: PathMessage, by node: NodeID, from source: Destination, isSeed: Bool, _ now: Instant
     ) {
-        guard let peer = peers[node] else { return }
+        guard peers[node] != nil else { return }
         switch message {
         case .probe(let probe):
-            if probe.target == identity.nodeID { answer(probe, by: node, peer, from: source, isSeed: isSeed, now) }
-        case .proof(let proof): accept(proof, by: node, peer, from: source, now)
+            guard probe.target == peers.nodeID, proofs.spendSignature(now) else { return }
+            guard acceptProbe(probe, by: node, from: source, now) else { return }
+            effects += proofs.answer(probe, by: node, from: source, isSeed: isSeed, among: peers)
+        case .proof(let proof): acceptProof(proof, by: node, from: source, now)
         case .challenge(let number, let endpoint):
             noteSeen(at: endpoint, by: node, now)
-            guard let target = isSeed ? source : peers.destination(of: node), challenges.spendSignature(now) else {
-                return
-            }
-            let signature = identity.sign(PathProof.responseBytes(number: number, endpoint: endpoint))
-            effects.append(.send(.response(number: number, signature: signature), to: target))
+            guard let target = isSeed ? source : peers.destination(of: node) else { return }
+            effects += proofs.respond(to: number, endpoint: endpoint, at: target, now)
         case .response(let number, let signature):
-            let signed = PathProof.responseBytes(number: number, endpoint: source.endpoint)
-            guard let open = challenges.close(number, by: node, now), open.question == .challenge(source.endpoint),
-                verify(signature, signed, peer.published.publicKey)
-            else { return }
-            prove(.direct(source.endpoint), to: node, sentAt: open.sentAt, now)
+            let answer = proofs.acceptResponse(
+                number, signature: signature, by: node, from: source.endpoint, among: peers, now)
+            if let answer { prove(answer.path, to: node, sentAt: answer.sentAt, now) }
         }
     }
 
@@ -610,80 +570,56 @@ package struct PathTable: Sendable {
         if let ping = checks.takePing(sequence, answeredBy: node, now) {
             guard ping.path == peer.path, source.path.relay == peer.path.relay else { return }
             prove(peer.path, to: node, sentAt: ping.sentAt, now)
-        } else if let open = challenges.close(UInt64(sequence), by: node, now), open.question == .ping(source.endpoint)
-        {
-            prove(source.path, to: node, sentAt: open.sentAt, now)
+        } else if let answer = proofs.acceptAcknowledgement(sequence, by: node, from: source, now) {
+            prove(answer.path, to: node, sentAt: answer.sentAt, now)
         }
     }
 
     private mutating func answered(_ endpoint: Endpoint, number: UInt64, by node: NodeID, _ now: Instant) {
-        guard peers[node] != nil,
-            case .endpoint(let subject, let relayed) = challenges.close(number, by: node, now)?.question,
+        guard peers[node] != nil, let (subject, isRelayPort) = proofs.acceptEndpoint(number, by: node, now),
             peers[subject] != nil, surroundings.mayBePeer(endpoint)
         else { return }
         let previous = peers.status(of: subject, at: now)?.fallback
-        if relayed {
-            peers.setRelayPort(endpoint, of: subject)
-        } else {
-            noteReported([endpoint], of: subject, now)
-        }
+        if isRelayPort { peers.setRelayPort(endpoint, of: subject) } else { noteReported([endpoint], of: subject, now) }
         if peers.status(of: subject, at: now)?.fallback != previous { effects.append(.changed(subject)) }
     }
 
-    private mutating func answer(
-        _ probe: PathChallenge, by node: NodeID, _ peer: PathTableRow, from source: Destination, isSeed: Bool,
-        _ now: Instant
-    ) {
-        guard challenges.spendSignature(now) else { return }
-        let isRelayed = source.forwarding != nil
-        if peer.isResting, !probe.offersRest { search(for: node, now) }
-        if probe.offersRest {
-            guard acceptRest(with: node, on: source.path, now) else { return }
-        } else if isRelayed {
-            noteReported(probe.candidates, of: node, now)
-            // Checks the direct path: the peer has none, whatever this node believes.
-            if !peer.isLost, peer.path.endpoint != nil { check(node, isAwake: true, now) }
-            // Tries the relay only if the check is failing. Otherwise the two would keep answering probes with probes.
-            if checks.isFailing(node, among: peers, now) { check(node, against: source.path, now) }
-            searches.bringForward(node, among: peers, now)
-        } else {
+    /// - Returns: whether the probe gets a proof. An offer to rest gets one only if this node agrees.
+    private mutating func acceptProbe(
+        _ probe: PathChallenge, by node: NodeID, from source: Destination, _ now: Instant
+    ) -> Bool {
+        guard let peer = peers[node] else { return false }
+        if probe.offersRest { return acceptRest(with: node, on: source.path, now) }
+        if peer.isResting { search(for: node, now) }
+        guard source.forwarding != nil else {
             noteSeen(at: probe.sentTo, by: node, now)
+            return true
         }
-        // Another member may have passed the probe on, to be taken for this node. So a peer with a public address gets
-        // the proof only there.
-        let isPlausible = isRelayed || isSeed || peer.published.isBehindNAT || peer.isKnown(at: source.endpoint)
-        guard let target = isPlausible ? source : peers.destination(of: node) else { return }
-        var proof = PathProof(
-            number: probe.number, seenAt: source.endpoint, candidates: isRelayed ? surroundings.observed : [])
-        proof.signature = identity.sign(
-            proof.signedBytes(prover: identity.nodeID, challenger: node, sentTo: probe.sentTo))
-        effects.append(.send(.proof(proof), to: target))
+        noteReported(probe.candidates, of: node, now)
+        // Checks the direct path: the peer has none, whatever this node believes.
+        if !peer.isLost, peer.path.endpoint != nil { check(node, isAwake: true, now) }
+        // Tries the relay only if the check is failing. Otherwise the two would keep answering probes with probes.
+        if checks.isFailing(node, among: peers, now) { check(node, against: source.path, now) }
+        searches.bringForward(node, among: peers, now)
+        return true
     }
 
-    private mutating func accept(
-        _ proof: PathProof, by node: NodeID, _ peer: PathTableRow, from source: Destination, _ now: Instant
-    ) {
-        guard let open = challenges.close(proof.number, by: node, now),
-            case .probe(let probed, let offersRest) = open.question
+    private mutating func acceptProof(_ proof: PathProof, by node: NodeID, from source: Destination, _ now: Instant) {
+        guard let peer = peers[node], let answer = proofs.acceptProof(proof, by: node, from: source, among: peers, now)
         else { return }
-        // A machine with several addresses may answer from another one.
-        let isPublished = probed.path.endpoint.map(peer.published.endpoints.contains) == true
-        let signed = proof.signedBytes(prover: node, challenger: identity.nodeID, sentTo: probed.endpoint)
-        guard source.path == probed.path || isPublished && source.forwarding == nil,
-            verify(proof.signature, signed, peer.published.publicKey)
-        else { return }
-        if offersRest { return rest(node, on: probed.path, sentAt: open.sentAt, now) }
+        let path = answer.path
+        if answer.agreesToRest { return rest(node, on: path, sentAt: answer.sentAt, now) }
         // Ignores the answer to a search from before the rest.
         if peer.isResting { return }
-        if checks.rival(of: node) == probed.path, checks.isFailing(node, among: peers, now) { lose(node, now) }
-        prove(probed.path, to: node, sentAt: open.sentAt, now)
-        if probed.forwarding == nil {
-            if peers[node]?.path == probed.path { noteSeen(at: proof.seenAt, by: node, now) }
-        } else {
-            let suffices = peers.rank(of: probed.path, to: peer) == .relayed && !peer.avoids(probed.path)
+        if checks.rival(of: node) == path, checks.isFailing(node, among: peers, now) { lose(node, now) }
+        prove(path, to: node, sentAt: answer.sentAt, now)
+        if let relay = path.relay {
+            let suffices = peers.rank(of: path, to: peer) == .relayed && !peer.avoids(path)
             searches.noteIntroduction(to: node, relaySuffices: suffices)
-            if suffices, !peer.avoided.isEmpty, peer.detour == nil { setDetour(probed.path.relay, to: node, now) }
+            if suffices, !peer.avoided.isEmpty, peer.detour == nil { setDetour(relay, to: node, now) }
             noteReported(proof.candidates, of: node, now)
+        } else if peers[node]?.path == path {
+            noteSeen(at: proof.seenAt, by: node, now)
         }
     }
 

@@ -82,8 +82,7 @@ package struct PathTable: Sendable {
     private var random: SplitMix64
     private var restOffers = RestOffers()
     private var keepalives: Keepalives
-    private var reconnection = Reconnection()
-    private var ports: SourcePorts
+    private var reconnection: Reconnection
     private var proofs: ProofExchange
     private var checks = PathChecks()
     private var searches = HolePuncher()
@@ -105,7 +104,7 @@ package struct PathTable: Sendable {
         movedPorts: [Endpoint: UInt16] = [:]
     ) {
         shadow = Shadow.PathTable(identity: identity, verify: verify, seed: seed, movedPorts: movedPorts)
-        ports = SourcePorts(moved: movedPorts)
+        reconnection = Reconnection(movedPorts: movedPorts)
         proofs = ProofExchange(identity: identity, verify: verify)
         random = SplitMix64(seed: seed)
         peers = PeerPaths(nodeID: identity.nodeID)
@@ -126,8 +125,7 @@ package struct PathTable: Sendable {
             if let node = keepalives.sender(of: beacon) { heardBeacon(of: node, at: source, now) }
         case .acknowledged(let sequence, let node, let source): acknowledged(sequence, by: node, from: source, now)
         case .answeredAtSparePort(let port, let node, let endpoint):
-            guard endpointsForSparePort(of: node).contains(endpoint) else { break }
-            effects += ports.noteAnswer(atSparePort: port, by: node, from: endpoint, now)
+            effects += reconnection.noteAnswer(atSparePort: port, by: node, from: endpoint, among: peers, now)
         case .answered(let endpoint, let number, let node): answered(endpoint, number: number, by: node, now)
         case .message(let message, let node, let source, let isSeed):
             receive(message, by: node, from: source, isSeed: isSeed, now)
@@ -161,10 +159,6 @@ package struct PathTable: Sendable {
         for node in checks.due(now) { advanceCheck(of: node, now) }
         if let due = searches.nextDeadline, due <= now { advanceSearches(now) }
         if let due = reconnection.nextDeadline, due <= now { reconnect(now) }
-        if let due = ports.nextDeadline, due <= now {
-            let owners = ownersOfMovedEndpoints
-            effects += ports.advance(now) { owners[$0] }
-        }
         if let due = keepalives.nextDeadline, due <= now {
             effects += keepalives.sendRound(to: peers, now)
             for (node, path) in restOffers.takeDue(among: peers, at: now) {
@@ -175,14 +169,12 @@ package struct PathTable: Sendable {
 
     /// The latest time for the next `handle(.tick)`. Nil if only another input can change anything.
     package var nextDeadline: Instant? {
-        [
-            checks.nextDeadline, searches.nextDeadline, keepalives.nextDeadline, reconnection.nextDeadline, nextReview,
-            ports.nextDeadline,
-        ].lazy.compactMap { $0 }.min()
+        [checks.nextDeadline, searches.nextDeadline, keepalives.nextDeadline, reconnection.nextDeadline, nextReview]
+            .lazy.compactMap(\.self).min()
     }
 
     /// The source port for each endpoint that does not get the usual one. See `SourcePorts`.
-    package var movedPorts: [Endpoint: UInt16] { ports.moved }
+    package var movedPorts: [Endpoint: UInt16] { reconnection.movedPorts }
 
     private var surroundings: Surroundings { peers.surroundings }
 
@@ -192,7 +184,7 @@ package struct PathTable: Sendable {
         checks.end(node)
         searches.end(node)
         restOffers.remove(node)
-        ports.remove(node)
+        reconnection.remove(node)
         loseRelay(node, now)
         keepalives.forgetBeacon(of: node)
         let expected = shadow.remove(node, at: now)
@@ -215,7 +207,7 @@ package struct PathTable: Sendable {
         if record.contact == peers.nodeID { keepalives.expectBeacon(of: record) }
         guard let previous = peers[node]?.published else {
             peers.add(record, stored: stored)
-            if !surroundings.isBehindNAT, !endpointsForSparePort(of: node).isEmpty { reconnection.noteLoss(now) }
+            if !surroundings.isBehindNAT { reconnection.noteLoss(of: node, among: peers, now) }
             return reviewMetering(of: node, now)
         }
         guard previous != PathTableRow.Published(record) else { return }
@@ -241,8 +233,7 @@ package struct PathTable: Sendable {
         if record.endpoints != previous.endpoints || record.isBehindNAT != previous.isBehindNAT { planReview(now) }
         if record.contact != previous.contact || record.pausesPaths != previous.pausesPaths { reviewMetering(now) }
         if record.contact != nil || record.isBehindNAT { keepalives.start(at: now) }
-        ports.start(now)
-        if record.isBehindNAT { reconnection.noteLoss(now) }
+        reconnection.start(isBehindNAT: record.isBehindNAT, now)
     }
 
     private mutating func updateAddresses(_ addresses: [LocalAddress], _ now: Instant) {
@@ -401,7 +392,7 @@ package struct PathTable: Sendable {
         guard !peer.isLost else { return }
         effects.append(.changed(node))
         loseRelay(node, now)
-        if surroundings.isBehindNAT || !endpointsForSparePort(of: node).isEmpty { reconnection.noteLoss(now) }
+        reconnection.noteLoss(of: node, among: peers, now)
         guard surroundings.isBehindNAT else { return }
         // Checks another public peer: if its path is quiet, its old proof would hide that this node is cut off.
         guard peers.isPublic(peer), let other = peers.relays.publicOnes(among: peers.rows).min() else { return }
@@ -456,7 +447,7 @@ package struct PathTable: Sendable {
         if peer.isLive, !peer.isResting, !searches.contains(node), !peers.isBest(peer) || peer.lacksDetour {
             search(for: node, now)
         }
-        if surroundings.isBehindNAT, !peers.carriesPackets(peer) { reconnection.noteLoss(now) }
+        if surroundings.isBehindNAT, !peers.carriesPackets(peer) { reconnection.noteLoss(of: node, among: peers, now) }
         guard path.endpoint != nil else { return loseRelay(node, now) }
         // Restarts the searches that lack a relay, because this peer may be one.
         guard peers.addRelay(node), previous.isLost || peers.relays.reached.count <= HolePuncher.relaysPerRound else {
@@ -519,10 +510,14 @@ package struct PathTable: Sendable {
         }
         if !peer.works, peer.policy.isOnDemand { effects.append(.failed(node)) }
         peers.noteEndOfSearch(for: node)
-        if !peer.worksDirectly, !peers.hasMeteredEnd(peer) { tryNewFlows(to: node, peer, now) }
+        if !peer.worksDirectly, !peers.hasMeteredEnd(peer) {
+            // Any peer without a path may need this one as its relay, and a relay has to be reached directly.
+            let relaysSuffice = peers.carriesPackets(peer) && !searches.targets.contains(where: peers.lacksPath)
+            effects += reconnection.tryNewFlows(to: node, relaysSuffice: relaysSuffice, among: peers, now)
+        }
         if peers.lacksPath(node) {
             // Brings forward the searches that can end a hold-down. On a quiet path, they are up to an hour apart.
-            for held in ports.heldDownPeers(at: now) { searches.bringForward(held, among: peers, now) }
+            for held in reconnection.heldDownPeers(at: now) { searches.bringForward(held, among: peers, now) }
         }
         var pauseLimit: Duration?
         if !peers.carriesPackets(peer), peer.published.isBehindNAT || surroundings.isBehindNAT {
@@ -566,7 +561,7 @@ package struct PathTable: Sendable {
 
     private mutating func acknowledged(_ sequence: UInt32, by node: NodeID, from source: Destination, _ now: Instant) {
         guard let peer = peers[node] else { return }
-        effects += ports.noteAcknowledgement(sequence, by: node, from: source.endpoint, now)
+        effects += reconnection.noteAcknowledgement(sequence, by: node, from: source.endpoint, now)
         if let ping = checks.takePing(sequence, answeredBy: node, now) {
             guard ping.path == peer.path, source.path.relay == peer.path.relay else { return }
             prove(peer.path, to: node, sentAt: ping.sentAt, now)
@@ -657,77 +652,8 @@ package struct PathTable: Sendable {
     }
 
     private mutating func reconnect(_ now: Instant) {
-        let lost = lostPeers.shuffled(using: &random)
-        let calls = reconnection.advance(among: lost, isMetered: surroundings.contact != nil, now, using: &random)
-        for node in calls.probes { reprobe(node, now) }
-        for node in calls.sparePings {
-            if let endpoint = endpointsForSparePort(of: node).first {
-                effects += ports.tryOtherPorts(node, at: endpoint)
-            }
-        }
-    }
-
-    /// A search has found no direct path, but a new flow might reach the peer.
-    private mutating func tryNewFlows(to node: NodeID, _ peer: PathTableRow, _ now: Instant) {
-        // Any peer without a path may need this one as its relay, and a relay has to be reached directly.
-        let relaysSuffice = peers.carriesPackets(peer) && !searches.targets.contains(where: peers.lacksPath)
-        ports.noteFailedSearch(for: node, relaysSuffice: relaysSuffice, now)
-        // Two peers behind one router may share the endpoint. Moving the flow would cut off the peer that answers there.
-        let endpoints = endpointsForSparePort(of: node).filter { endpoint in
-            let isTaken = peers.relays.reached.contains { peers[$0]?.path == .direct(endpoint) }
-            return !isTaken && !ports.isHeldDown(node, at: endpoint, now)
-        }
-        guard !endpoints.isEmpty, reconnection.spendPingAfterSearch(at: now) else { return }
-        for endpoint in endpoints { effects += ports.tryOtherPorts(node, at: endpoint) }
-    }
-
-    /// The peers that are worth a call. A metered peer never is, and a metered node calls only public ones.
-    private var lostPeers: [Reconnection.LostPeer] {
-        let isCutOff = surroundings.isBehindNAT && !reachesBeyondLAN
-        // A path to another site is not enough, because that site may be unable to relay.
-        let lacksPublicPeer = !peers.rows.all.values.contains(where: isReachedPublicPeer)
-        guard isCutOff || lacksPublicPeer else { return [] }
-        return peers.rows.all.sorted { $0.key < $1.key }.compactMap { node, peer -> Reconnection.LostPeer? in
-            guard peer.published.contact == nil, peers.isPublic(peer) || peer.lastDirect != nil else { return nil }
-            let isMetered = surroundings.contact != nil
-            let wantsProbe = isCutOff && !peer.works && !isMetered
-            let mayHaveStaleFlow =
-                lacksPublicPeer && !peers.carriesPackets(peer) && !endpointsForSparePort(of: node).isEmpty
-            let wantsSparePort = mayHaveStaleFlow && (peers.isPublic(peer) || !isMetered)
-            guard wantsProbe || wantsSparePort else { return nil }
-            return Reconnection.LostPeer(
-                node: node, kind: kind(of: peer), wantsProbe: wantsProbe, wantsSparePort: wantsSparePort)
-        }
-    }
-
-    private func kind(of peer: PathTableRow) -> Reconnection.LostPeer.Kind {
-        if peers.isPublic(peer) { return peer.published.isBehindNAT ? .forwarded : .open }
-        return peer.lastDirect.map { peers.isOnLAN(.direct($0), to: peer) } == true ? .neighbour : .distant
-    }
-
-    private func endpointsForSparePort(of node: NodeID) -> [Endpoint] {
-        peers[node].map { SourcePorts.endpoints(of: $0, peers.findings[node], in: surroundings) } ?? []
-    }
-
-    /// Two machines of one site may have been at the same endpoint. The one that answers counts.
-    private var ownersOfMovedEndpoints: [Endpoint: NodeID] {
-        var owners: [Endpoint: NodeID] = [:]
-        for node in ports.moved.isEmpty ? [] : peers.rows.all.keys.sorted() {
-            for endpoint in endpointsForSparePort(of: node) where ports.moved[endpoint] != nil {
-                if owners[endpoint] == nil || peers[node]?.worksDirectly == true { owners[endpoint] = node }
-            }
-        }
-        return owners
-    }
-
-    private var reachesBeyondLAN: Bool {
-        peers.relays.reached.contains { node in peers[node].map { !peers.isOnLAN($0.path, to: $0) } == true }
-    }
-
-    private func isReachedPublicPeer(_ peer: PathTableRow) -> Bool {
-        // A peer in another subnet of this site may be as unaware of the NAT as this node.
-        let mayShareRouter = !surroundings.isBehindNAT && peer.path.endpoint?.address.isPrivate == true
-        return peers.isPublic(peer) && peers.carriesPackets(peer) && !peers.isOnLAN(peer.path, to: peer)
-            && !mayShareRouter
+        let round = reconnection.advance(among: peers, now, using: &random)
+        for node in round.probes { reprobe(node, now) }
+        effects += round.effects
     }
 }

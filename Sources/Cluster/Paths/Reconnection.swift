@@ -10,7 +10,7 @@ internal import LeaseLedger
 ///
 /// A node with a private address may be behind NAT without knowing it. It sends only the pings from a spare port.
 package struct Reconnection: Sendable {
-    struct LostPeer {
+    private struct LostPeer {
         enum Kind {
             /// Its record says that it is not behind NAT.
             case open
@@ -29,13 +29,20 @@ package struct Reconnection: Sendable {
         var isPublic: Bool { kind == .open || kind == .forwarded }
     }
 
-    /// Nil while no peer has to be called.
-    private(set) var nextDeadline: Instant?
-    private var outageStart: Instant?
-    private var wasCutOff = false
-    private var nextSparePing = Instant.zero
-    private var pingsAfterSearches = WorkBudget(burst: 3, interval: eagerInterval)
+    private struct Outage {
+        let start: Instant
+        /// Whether the node reaches no peer beyond its LAN.
+        var isCutOff: Bool
+        var nextSparePing: Instant
+    }
 
+    private var ports: SourcePorts
+    /// Nil while no peer has to be called.
+    private var nextRound: Instant?
+    private var outage: Outage?
+    private var pingsAfterSearches = pingBudget
+
+    private static let pingBudget = WorkBudget(burst: 3, interval: eagerInterval)
     /// After so long, the others may be off for the night or gone for good, while this node's uplink costs money.
     private static let eagerTime = Duration.seconds(180)
     private static let eagerInterval = Duration.seconds(2)
@@ -50,50 +57,136 @@ package struct Reconnection: Sendable {
         outage < eagerTime ? nil : .seconds(60)
     }
 
-    mutating func spendPingAfterSearch(at now: Instant) -> Bool { pingsAfterSearches.spend(at: now) }
+    /// - Parameter movedPorts: those of the last instance.
+    init(movedPorts: [Endpoint: UInt16]) { ports = SourcePorts(moved: movedPorts) }
 
-    /// A path is lost, or none has been proven yet.
-    mutating func noteLoss(_ now: Instant) {
-        let soon = now + Self.eagerInterval
-        nextDeadline = min(nextDeadline ?? soon, soon)
+    var movedPorts: [Endpoint: UInt16] { ports.moved }
+
+    var nextDeadline: Instant? { [nextRound, ports.nextDeadline].lazy.compactMap(\.self).min() }
+
+    /// This node's record is known, or has changed.
+    mutating func start(isBehindNAT: Bool, _ now: Instant) {
+        ports.start(now)
+        if isBehindNAT { planRound(now) }
     }
 
+    /// The peer's path is lost, or has not been proven yet. That matters only if NAT may lie on it.
+    mutating func noteLoss(of node: NodeID, among peers: PeerPaths, _ now: Instant) {
+        if peers.surroundings.isBehindNAT || !SourcePorts.endpoints(of: node, among: peers).isEmpty { planRound(now) }
+    }
+
+    mutating func remove(_ node: NodeID) { ports.remove(node) }
+
     /// Call this at the deadline.
+    /// - Returns: the peers to probe on their usual paths, and then the pings from other ports.
+    mutating func advance(
+        among peers: PeerPaths, _ now: Instant, using random: inout SplitMix64
+    ) -> (probes: [NodeID], effects: [PathTable.Effect]) {
+        var probes: [NodeID] = []
+        var effects: [PathTable.Effect] = []
+        if let due = nextRound, due <= now {
+            let lost = Self.lostPeers(among: peers).shuffled(using: &random)
+            let round = takeRound(among: lost, isMetered: peers.surroundings.contact != nil, now, using: &random)
+            probes = round.probes
+            for node in round.sparePings {
+                guard let endpoint = SourcePorts.endpoints(of: node, among: peers).first else { continue }
+                effects += ports.tryOtherPorts(node, at: endpoint)
+            }
+        }
+        if let due = ports.nextDeadline, due <= now {
+            let owners = ownersOfMovedEndpoints(among: peers)
+            effects += ports.advance(now) { owners[$0] }
+        }
+        return (probes, effects)
+    }
+
+    // MARK: Other ports
+
+    /// A search has found no direct path, but a new flow might reach the peer.
+    /// - Parameter relaysSuffice: whether every peer has a path for the containers' packets nevertheless.
+    mutating func tryNewFlows(
+        to node: NodeID, relaysSuffice: Bool, among peers: PeerPaths, _ now: Instant
+    ) -> [PathTable.Effect] {
+        ports.noteFailedSearch(for: node, relaysSuffice: relaysSuffice, now)
+        // Two peers behind one router may share the endpoint. Moving the flow would cut off the peer that answers there.
+        let endpoints = SourcePorts.endpoints(of: node, among: peers).filter { endpoint in
+            let isTaken = peers.relays.reached.contains { peers[$0]?.path == .direct(endpoint) }
+            return !isTaken && !ports.isHeldDown(node, at: endpoint, now)
+        }
+        guard !endpoints.isEmpty, pingsAfterSearches.spend(at: now) else { return [] }
+        return endpoints.flatMap { ports.tryOtherPorts(node, at: $0) }
+    }
+
+    func heldDownPeers(at now: Instant) -> [NodeID] { ports.heldDownPeers(at: now) }
+
+    mutating func noteAnswer(
+        atSparePort port: UInt16, by node: NodeID, from endpoint: Endpoint, among peers: PeerPaths, _ now: Instant
+    ) -> [PathTable.Effect] {
+        guard SourcePorts.endpoints(of: node, among: peers).contains(endpoint) else { return [] }
+        return ports.noteAnswer(atSparePort: port, by: node, from: endpoint, now)
+    }
+
+    mutating func noteAcknowledgement(
+        _ sequence: UInt32, by node: NodeID, from endpoint: Endpoint, _ now: Instant
+    ) -> [PathTable.Effect] {
+        ports.noteAcknowledgement(sequence, by: node, from: endpoint, now)
+    }
+
+    /// Two machines of one site may have been at the same endpoint. The machine that answers there counts.
+    private func ownersOfMovedEndpoints(among peers: PeerPaths) -> [Endpoint: NodeID] {
+        var owners: [Endpoint: NodeID] = [:]
+        for node in ports.moved.isEmpty ? [] : peers.rows.all.keys.sorted() {
+            for endpoint in SourcePorts.endpoints(of: node, among: peers) where ports.moved[endpoint] != nil {
+                if owners[endpoint] == nil || peers[node]?.worksDirectly == true { owners[endpoint] = node }
+            }
+        }
+        return owners
+    }
+
+    // MARK: Rounds
+
+    private mutating func planRound(_ now: Instant) {
+        let soon = now + Self.eagerInterval
+        nextRound = min(nextRound ?? soon, soon)
+    }
+
     /// - Parameter lost: in random order.
     /// - Returns: the peers to probe, and those to ping from a spare port.
-    mutating func advance(
+    private mutating func takeRound(
         among lost: [LostPeer], isMetered: Bool, _ now: Instant, using random: inout SplitMix64
     ) -> (probes: [NodeID], sparePings: [NodeID]) {
         guard !lost.isEmpty else {
-            self = Reconnection()
+            nextRound = nil
+            outage = nil
+            pingsAfterSearches = Self.pingBudget
             return ([], [])
         }
         let isCutOff = lost.contains(where: \.wantsProbe)
         let eagerPause = isMetered ? Self.thriftyPause / 2 : Self.eagerInterval * Self.roundsPerSparePing
-        if outageStart == nil || isCutOff && !wasCutOff {
-            outageStart = now
-            nextSparePing = now + eagerPause / 2
-        }
-        wasCutOff = isCutOff
-        let isLong = now - (outageStart ?? now) >= Self.eagerTime
+        let newOutage = Outage(start: now, isCutOff: isCutOff, nextSparePing: now + eagerPause / 2)
+        var outage = outage ?? newOutage
+        if isCutOff, !outage.isCutOff { outage = newOutage }
+        outage.isCutOff = isCutOff
+        let isLong = now - outage.start >= Self.eagerTime
 
         var probed = lost.filter(\.wantsProbe)
         if isLong, probed.contains(where: { $0.kind == .open }) { probed.removeAll { $0.kind == .distant } }
         var probes = Self.choose(among: probed, publicOnes: isLong ? 1 : 2, total: 3)
         var sparePings: [NodeID] = []
-        if nextSparePing <= now {
+        if outage.nextSparePing <= now {
             // In a long outage, one ping in four is joined by one to a peer that may be behind a port forward.
             let total = !isLong ? 3 : Int.random(in: 0..<4, using: &random) == 0 ? 2 : 1
             let pinged = lost.filter(\.wantsSparePort)
             sparePings = Self.choose(among: pinged, publicOnes: isLong ? 1 : 2, total: total)
-            nextSparePing = now + (isLong ? Self.thriftyPause : eagerPause)
+            outage.nextSparePing = now + (isLong ? Self.thriftyPause : eagerPause)
             // A ping that takes the place of a probe costs nothing.
             if isLong, let replaced = probes.firstIndex(where: sparePings.contains) {
                 probes.remove(at: replaced)
-                nextSparePing = now + Self.slowInterval * Self.roundsPerSparePing
+                outage.nextSparePing = now + Self.slowInterval * Self.roundsPerSparePing
             }
         }
-        nextDeadline = isCutOff ? now + (isLong ? Self.slowInterval : Self.eagerInterval) : nextSparePing
+        nextRound = isCutOff ? now + (isLong ? Self.slowInterval : Self.eagerInterval) : outage.nextSparePing
+        self.outage = outage
         return (probes, sparePings)
     }
 
@@ -101,5 +194,42 @@ package struct Reconnection: Sendable {
         let first = peers.filter(\.isPublic).prefix(publicOnes)
         let others = peers.filter { !$0.isPublic }.prefix(total - first.count)
         return first.map(\.node) + others.map(\.node)
+    }
+
+    /// The peers that are worth a call. A metered peer never is, and a metered node calls only public ones.
+    private static func lostPeers(among peers: PeerPaths) -> [LostPeer] {
+        let isCutOff = peers.surroundings.isBehindNAT && !reachesBeyondLAN(peers)
+        // A path to another site is not enough, because that site may be unable to relay.
+        let lacksPublicPeer = !reachesPublicPeer(peers)
+        guard isCutOff || lacksPublicPeer else { return [] }
+        let isMetered = peers.surroundings.contact != nil
+        return peers.rows.all.sorted { $0.key < $1.key }.compactMap { node, peer -> LostPeer? in
+            guard peer.published.contact == nil, peers.isPublic(peer) || peer.lastDirect != nil else { return nil }
+            let wantsProbe = isCutOff && !peer.works && !isMetered
+            let mayHaveStaleFlow =
+                lacksPublicPeer && !peers.carriesPackets(peer) && !SourcePorts.endpoints(of: node, among: peers).isEmpty
+            let wantsSparePort = mayHaveStaleFlow && (peers.isPublic(peer) || !isMetered)
+            guard wantsProbe || wantsSparePort else { return nil }
+            return LostPeer(
+                node: node, kind: kind(of: peer, among: peers), wantsProbe: wantsProbe, wantsSparePort: wantsSparePort)
+        }
+    }
+
+    private static func kind(of peer: PathTableRow, among peers: PeerPaths) -> LostPeer.Kind {
+        if peers.isPublic(peer) { return peer.published.isBehindNAT ? .forwarded : .open }
+        return peer.lastDirect.map { peers.isOnLAN(.direct($0), to: peer) } == true ? .neighbour : .distant
+    }
+
+    private static func reachesBeyondLAN(_ peers: PeerPaths) -> Bool {
+        peers.relays.reached.contains { node in peers[node].map { !peers.isOnLAN($0.path, to: $0) } == true }
+    }
+
+    private static func reachesPublicPeer(_ peers: PeerPaths) -> Bool {
+        peers.rows.all.values.contains { peer in
+            // A peer in another subnet of this site may be as unaware of the NAT as this node.
+            let mayShareRouter = !peers.surroundings.isBehindNAT && peer.path.endpoint?.address.isPrivate == true
+            return peers.isPublic(peer) && peers.carriesPackets(peer) && !peers.isOnLAN(peer.path, to: peer)
+                && !mayShareRouter
+        }
     }
 }

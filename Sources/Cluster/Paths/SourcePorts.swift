@@ -68,10 +68,10 @@ struct SourcePorts: Sendable {
     mutating func remove(_ node: NodeID) { lastMoves[node] = nil }
 
     /// Where a new flow may reach the peer, its known endpoint first. Empty if no NAT can lie on the path.
-    static func endpoints(
-        of peer: PathTableRow, _ findings: PathTableRow.Findings?, in surroundings: Surroundings
-    ) -> [Endpoint] {
-        let reported = findings?.reported ?? []
+    static func endpoints(of node: NodeID, among peers: PeerPaths) -> [Endpoint] {
+        guard let peer = peers[node] else { return [] }
+        let surroundings = peers.surroundings
+        let reported = peers.findings[node]?.reported ?? []
         // A peer behind a port forward that was never reached directly is known only by its place among the seeds.
         let seed = peer.lastDirect == nil ? reported.first(where: surroundings.seeds.contains) : nil
         guard let last = peer.directEndpoint(in: surroundings) ?? seed, surroundings.mayPassNAT(to: last) else {

@@ -42,6 +42,14 @@ extension NodeRecord {
         return record
     }
 
+    /// The same node with WireGuard on gossip's port, so that its paths can be idle.
+    var withPauses: NodeRecord {
+        var record = self
+        record.knowsContacts = true
+        record.backend = .wireGuard(WireGuardOffer(publicKey: publicKey, port: endpoint.port))
+        return record
+    }
+
     /// The same node on a release that knows no probes.
     var withoutProbes: NodeRecord {
         var record = self
@@ -61,6 +69,15 @@ extension PeerPaths {
             add(record, stored: nil)
             setLiveness(of: record.nodeID, isLive: true)
         }
+    }
+
+    /// Makes site 1 metered, and its path to site 2 idle.
+    mutating func becomeMetered(contact: NodeID) throws {
+        var own = NodeRecord.site(1).withPauses
+        own.contact = contact
+        setOwnRecord(own, overlay: try IPv4Block(parsing: "10.244.0.0/16"))
+        _ = update(NodeRecord.site(2).withPauses)
+        _ = updateMetering(of: .node(2))
     }
 
     /// Proves the path with a round trip of 20 ms, as the table would.

@@ -63,9 +63,9 @@ import Testing
     }
 
     @Test mutating func `an idle path is searched only on this machine's LAN`() throws {
-        peers.setMetering(.onDemand(through: .node(3)), of: peer)
+        try peers.becomeMetered(contact: .node(3))
         #expect(try step() == .done)
-        var neighbour = NodeRecord.site(2)
+        var neighbour = NodeRecord.site(2).withPauses
         neighbour.endpoint.address = try AnyIPAddress(parsing: "192.168.1.7")
         _ = peers.update(neighbour)
         searches.restart(peer, now)

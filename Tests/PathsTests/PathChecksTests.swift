@@ -40,8 +40,8 @@ import Testing
         #expect(play() == ["600 failed"])
     }
 
-    @Test mutating func `an idle path is not checked`() {
-        peers.setMetering(.onDemand(through: .node(3)), of: peer)
+    @Test mutating func `an idle path is not checked`() throws {
+        try peers.becomeMetered(contact: .node(3))
         checks.notePing(7, to: peer, among: peers, start)
         checks.begin(peer, isAwake: true, among: peers, at: start)
         #expect(checks.nextDeadline == nil)
@@ -88,5 +88,15 @@ import Testing
         let late = start + .seconds(3)
         let answers = [.node(3), peer, peer].map { checks.takePing(7, answeredBy: $0, late)?.path }
         #expect(answers == [nil, .direct(.open(2)), nil])
+    }
+
+    @Test mutating func `a review takes the live peers in the order of their IDs, at most once a second`() throws {
+        var peers = try PeerPaths(of: .site(1), .site(5), .site(3), .server(4), .server(2))
+        peers.setLiveness(of: .node(4), isLive: false)
+        checks.planReview(of: peers, start)
+        #expect(checks.takeReview(of: peers, start) == [.node(2), .node(3), .node(5)])
+        checks.planReview(of: peers, start + .milliseconds(10))
+        #expect(checks.takeReview(of: peers, start + .milliseconds(10)) == [])
+        #expect(checks.nextDeadline == start + .seconds(1))
     }
 }

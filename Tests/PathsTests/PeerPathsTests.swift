@@ -105,4 +105,37 @@ import Testing
         #expect(first == [.router(2)])
         #expect(second == [.router(9)])
     }
+
+    @Test func `a datagram from another source is tested once, and datagrams on a working path never`() throws {
+        var peers = try PeerPaths(of: .server(1), .server(2))
+        peers.reach(peer, on: .direct(.open(2)))
+        #expect(peers.noteDatagram(of: peer, on: .direct(.open(2)), start) == .none)
+        #expect(peers.noteDatagram(of: peer, on: .direct(.open(9)), start) == .compare)
+        #expect(peers.noteDatagram(of: peer, on: .direct(.open(9)), start + .seconds(1)) == .none)
+    }
+
+    @Test func `the sources of a lost peer are tested at most four times a second`() throws {
+        var peers = try PeerPaths(of: .server(1), .server(2))
+        peers.markLost(peer)
+        #expect(peers.noteDatagram(of: peer, on: .direct(.open(9)), start) == .probe)
+        #expect(peers.noteDatagram(of: peer, on: .direct(.open(8)), start + .milliseconds(249)) == .none)
+        #expect(peers.noteDatagram(of: peer, on: .direct(.open(2)), start + .milliseconds(250)) == .check)
+    }
+
+    @Test func `an idle path leads through the contact, and leaves it when the metering ends`() throws {
+        var peers = try PeerPaths(of: .site(1), .site(2), .server(3))
+        peers.reach(peer, on: .direct(.router(2)))
+        let unmetered = try #require(peers[peer])
+        try peers.becomeMetered(contact: .node(3))
+        _ = peers.resetMeteredPath(of: peer, after: unmetered)
+        let idle = try #require(peers[peer])
+        #expect(idle.path == .relayed(by: .node(3)))
+        #expect(idle.evidence == .untested)
+
+        peers.setOwnRecord(.site(1), overlay: try IPv4Block(parsing: "10.244.0.0/16"))
+        _ = peers.updateMetering(of: peer)
+        _ = peers.resetMeteredPath(of: peer, after: idle)
+        #expect(peers[peer]?.path == .direct(.router(2)))
+        #expect(peers[peer]?.evidence == .lost)
+    }
 }

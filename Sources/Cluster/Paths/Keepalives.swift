@@ -20,8 +20,10 @@ struct Keepalives: Sendable {
 
     func sender(of beacon: Beacon) -> NodeID? { senders[beacon] }
 
-    mutating func expectBeacon(of record: NodeRecord) {
-        senders[Beacon(runNonce: record.version.runNonce)] = record.nodeID
+    /// Call this before `peers` gets the record.
+    mutating func updateBeacon(of record: NodeRecord, among peers: PeerPaths) {
+        if peers[record.nodeID]?.published.contact == peers.nodeID { forgetBeacon(of: record.nodeID) }
+        if record.contact == peers.nodeID { senders[Beacon(runNonce: record.version.runNonce)] = record.nodeID }
     }
 
     mutating func forgetBeacon(of node: NodeID) { senders = senders.filter { $0.value != node } }

@@ -2,7 +2,8 @@ internal import LeaseLedger
 
 /// Checks whether the path in use still works: pings on it until one is answered, or all are overdue.
 ///
-/// Each ping of the failure detector begins a check, which only waits at first. So a healthy path costs nothing.
+/// Each ping of the failure detector begins a check, which only waits at first. So a healthy path costs nothing. A check
+/// ends early if the peer is heard on another path, its *rival*, and answers there while the earlier pings are overdue.
 struct PathChecks: Sendable {
     enum Step: Equatable {
         /// Send this ping. `rival` is another path to probe beside it.
@@ -31,13 +32,17 @@ struct PathChecks: Sendable {
 
     private var checks: [NodeID: Check] = [:]
     private var pings = SentPings()
+    /// When all paths are reviewed, because this node has moved, and when that last happened.
+    private var nextReview: Instant?
+    private var lastReview: Instant?
 
     static let interval = Duration.milliseconds(200)
     private static let maxPings = 4
+    private static let reviewPause = Duration.seconds(1)
     /// The shortest wait for the answer to the failure detector's ping, and to the last ping of a check.
     private static let minTimeout = Duration.milliseconds(600)
 
-    var nextDeadline: Instant? { checks.earliestDeadline }
+    var nextDeadline: Instant? { [checks.earliestDeadline, nextReview].lazy.compactMap(\.self).min() }
 
     /// The peers whose checks need a `step`, in the order of their IDs.
     func due(_ now: Instant) -> [NodeID] { checks.due(now).map(\.key) }
@@ -111,6 +116,20 @@ struct PathChecks: Sendable {
     mutating func end(_ node: NodeID) { checks[node] = nil }
 
     mutating func delayAll(by span: Duration) { checks.delayAll(by: span) }
+
+    /// This node has moved, or its router has.
+    mutating func planReview(of peers: PeerPaths, _ now: Instant) {
+        guard !peers.rows.isEmpty, nextReview == nil else { return }
+        nextReview = max(now, lastReview.map { $0 + Self.reviewPause } ?? now)
+    }
+
+    /// The peers whose paths may depend on that move, in the order of their IDs. Empty unless a review is due.
+    mutating func takeReview(of peers: PeerPaths, _ now: Instant) -> [NodeID] {
+        guard let due = nextReview, due <= now else { return [] }
+        nextReview = nil
+        lastReview = now
+        return peers.rows.all.filter { _, peer in peer.isLive && (peer.isLost || !peers.isPlain(peer)) }.keys.sorted()
+    }
 
     /// How long to wait for the answer to a ping.
     private static func timeout(for peer: PathTableRow, isAwake: Bool) -> Duration {

@@ -4,80 +4,16 @@ package import LeaseLedger
 /// Finds a path to each peer, and knows whether it works. Gossip sends on these paths, and the data plane follows them.
 ///
 /// A peer's path begins as the first endpoint in its record. The failure detector's pings prove it, so a cluster
-/// without NAT or faults sends nothing for this table. An unanswered ping starts a *check*: a few more pings on the
-/// same path. If they are unanswered too, the path is lost, and a *search* begins: rounds of probes to all candidates,
-/// and through other members. A relayed probe makes the peer search at the same time, which opens both routers (RFC
-/// 5128 §3.3). Searches are repeated, ever less often, while a better path may exist. A check ends early if the peer
-/// is heard on another path, and answers there although the earlier pings are overdue.
-///
-/// Only a signed answer changes the path, and it replaces a working path only by one of a better rank. A lost path
-/// stays in use until then, unless the peer's own record withdraws the address. The two nodes of a pair choose
-/// independently: every proof is a round trip, so they need not agree.
-///
-/// Every answer measures the path's `RoundTrip`, which all waits for the peer follow.
-///
-/// Peers of a release without probes (`NodeRecord.provesPaths`) get pings and `pathChallenge` instead. Such members
-/// forward nothing, but say where they see a peer, and may relay its packets on ports of their own.
+/// without NAT or faults sends nothing for this table. An unanswered ping starts a *check*. If that fails, the path is
+/// lost, and a *search* begins. Only a signed answer changes the path, and it replaces a working path only by one of a
+/// better rank. The two nodes of a pair choose independently: every proof is a round trip, so they need not agree.
 ///
 /// How much of this a path gets follows from its `PathUse`. An idle path leads through the metered node's contact, and
-/// traffic starts a search. A quiet path may rest on a relay (`RestOffers`), and any search ends the rest.
+/// traffic starts a search. A quiet path may rest on a relay, and any search ends the rest.
+///
+/// This type holds the rules, and its parts hold the state. Only it changes `PeerPaths`. The other parts read that and
+/// return values, and they never call each other.
 package struct PathTable: Sendable {
-    package enum Input {
-        /// A peer's record is new or has changed. `stored`: the endpoint that an earlier instance has proven.
-        case record(NodeRecord, stored: Endpoint? = nil)
-        /// This node's record has changed.
-        case own(NodeRecord, overlay: IPv4Block)
-        case addresses([LocalAddress])
-        case seeds([Endpoint])
-        case liveness(NodeID, isLive: Bool)
-        /// The failure detector has sent a ping on the peer's path.
-        case pinged(NodeID, sequence: UInt32)
-        /// The failure detector tries to reach a member that is down.
-        case reprobed(NodeID)
-        /// A datagram of the peer has arrived.
-        case heard(NodeID, from: Destination)
-        case beacon(Beacon, from: Endpoint)
-        /// The peer has answered a ping.
-        case acknowledged(sequence: UInt32, by: NodeID, from: Destination)
-        /// The peer has answered `Effect.pingFromPort` at this port.
-        case answeredAtSparePort(UInt16, by: NodeID, from: Endpoint)
-        /// A member answers `Effect.ask`.
-        case answered(Endpoint, number: UInt64, by: NodeID)
-        /// `isSeed`: the operator has named the source.
-        case message(PathMessage, by: NodeID, from: Destination, isSeed: Bool)
-        /// The containers' packets do not arrive.
-        case doubted(NodeID)
-        /// The peer's public name leads to these endpoints.
-        case named([Endpoint], NodeID)
-        /// The containers' packets do not arrive on these paths, which gossip passes.
-        case avoid([Path], NodeID)
-        case activity(PathActivity, of: NodeID)
-        case paused(Duration)
-        /// The node's timer was late by this much.
-        case delayed(Duration)
-        case tick
-    }
-
-    package enum Effect: Equatable {
-        case send(PathMessage, to: Destination)
-        case ping(NodeID, sequence: UInt32, to: Destination)
-        /// Ping from another socket than gossip's. Nil: at a spare port.
-        case pingFromPort(UInt16?, NodeID, sequence: UInt32, to: Endpoint)
-        /// The endpoint's entry in `movedPorts` has changed.
-        case portMoved(Endpoint, to: UInt16?)
-        /// Ask a member where it sees a peer, or at which port it relays the packets for that peer.
-        case ask(NodeID, about: NodeID, relayed: Bool, number: UInt64)
-        case keepalive(Endpoint, Beacon? = nil)
-        /// A search across a metered uplink has found no path.
-        case failed(NodeID)
-        /// The peer's `PathStatus` has changed in more than the age of its proof.
-        case changed(NodeID)
-        /// A peer sees this node at an address that is not its own.
-        case translated(Endpoint)
-        /// The estimate for the peer has changed.
-        case measured(NodeID, RoundTrip)
-    }
-
     package private(set) var peers: PeerPaths
     private var random: SplitMix64
     private var restOffers = RestOffers()
@@ -86,17 +22,9 @@ package struct PathTable: Sendable {
     private var proofs: ProofExchange
     private var checks = PathChecks()
     private var searches = HolePuncher()
-    /// When all paths are tested, because this node has moved, and when that last happened.
-    private var nextReview: Instant?
-    private var lastReview: Instant?
     /// Collected while an input is handled.
     private var effects: [Effect] = []
     private var shadow: Shadow.PathTable
-
-    private static let reviewPause = Duration.seconds(1)
-    private static let sourcePause = Duration.milliseconds(250)
-    /// Anybody on the way can repeat a beacon, and the probes cost the metered node.
-    private static let beaconPause = Duration.seconds(10)
 
     /// - Parameter movedPorts: those of the last instance.
     package init(
@@ -121,8 +49,7 @@ package struct PathTable: Sendable {
         case .pinged(let node, let sequence): checks.notePing(sequence, to: node, among: peers, now)
         case .reprobed(let node): reprobe(node, now)
         case .heard(let node, let source): heard(node, from: source, now)
-        case .beacon(let beacon, let source):
-            if let node = keepalives.sender(of: beacon) { heardBeacon(of: node, at: source, now) }
+        case .beacon(let beacon, let source): heardBeacon(beacon, from: source, now)
         case .acknowledged(let sequence, let node, let source): acknowledged(sequence, by: node, from: source, now)
         case .answeredAtSparePort(let port, let node, let endpoint):
             effects += reconnection.noteAnswer(atSparePort: port, by: node, from: endpoint, among: peers, now)
@@ -132,11 +59,7 @@ package struct PathTable: Sendable {
         case .doubted(let node):
             if let peer = peers[node], !peer.isLost { check(node, isAwake: peer.activity == .woken, now) }
         case .named(let endpoints, let node):
-            guard let peer = peers[node] else { break }
-            for endpoint in endpoints.filter(surroundings.mayBePeer).prefix(PathTableRow.maxCandidates)
-            where peers.isBetter(.direct(endpoint), for: peer) {
-                probe(node, on: .direct(endpoint), now)
-            }
+            for path in peers.betterPaths(to: node, at: endpoints) { probe(node, on: path, now) }
         case .avoid(let paths, let node): avoid(paths, to: node, now)
         case .activity(let activity, let node): setActivity(activity, of: node, now)
         case .paused(let span):
@@ -155,10 +78,14 @@ package struct PathTable: Sendable {
     }
 
     private mutating func advance(_ now: Instant) {
-        if let due = nextReview, due <= now { review(now) }
+        for node in checks.takeReview(of: peers, now) { review(node, now) }
         for node in checks.due(now) { advanceCheck(of: node, now) }
         if let due = searches.nextDeadline, due <= now { advanceSearches(now) }
-        if let due = reconnection.nextDeadline, due <= now { reconnect(now) }
+        if let due = reconnection.nextDeadline, due <= now {
+            let round = reconnection.advance(among: peers, now, using: &random)
+            for node in round.probes { reprobe(node, now) }
+            effects += round.effects
+        }
         if let due = keepalives.nextDeadline, due <= now {
             effects += keepalives.sendRound(to: peers, now)
             for (node, path) in restOffers.takeDue(among: peers, at: now) {
@@ -169,7 +96,7 @@ package struct PathTable: Sendable {
 
     /// The latest time for the next `handle(.tick)`. Nil if only another input can change anything.
     package var nextDeadline: Instant? {
-        [checks.nextDeadline, searches.nextDeadline, keepalives.nextDeadline, reconnection.nextDeadline, nextReview]
+        [checks.nextDeadline, searches.nextDeadline, keepalives.nextDeadline, reconnection.nextDeadline]
             .lazy.compactMap(\.self).min()
     }
 
@@ -203,8 +130,7 @@ package struct PathTable: Sendable {
 
     private mutating func updateRecord(_ record: NodeRecord, stored: Endpoint?, _ now: Instant) {
         let node = record.nodeID
-        if peers[node]?.published.contact == peers.nodeID { keepalives.forgetBeacon(of: node) }
-        if record.contact == peers.nodeID { keepalives.expectBeacon(of: record) }
+        keepalives.updateBeacon(of: record, among: peers)
         guard let previous = peers[node]?.published else {
             peers.add(record, stored: stored)
             if !surroundings.isBehindNAT { reconnection.noteLoss(of: node, among: peers, now) }
@@ -230,7 +156,9 @@ package struct PathTable: Sendable {
     private mutating func updateOwnRecord(_ record: NodeRecord, overlay: IPv4Block, _ now: Instant) {
         let previous = surroundings
         peers.setOwnRecord(record, overlay: overlay)
-        if record.endpoints != previous.endpoints || record.isBehindNAT != previous.isBehindNAT { planReview(now) }
+        if record.endpoints != previous.endpoints || record.isBehindNAT != previous.isBehindNAT {
+            checks.planReview(of: peers, now)
+        }
         if record.contact != previous.contact || record.pausesPaths != previous.pausesPaths { reviewMetering(now) }
         if record.contact != nil || record.isBehindNAT { keepalives.start(at: now) }
         reconnection.start(isBehindNAT: record.isBehindNAT, now)
@@ -239,7 +167,7 @@ package struct PathTable: Sendable {
     private mutating func updateAddresses(_ addresses: [LocalAddress], _ now: Instant) {
         guard addresses != surroundings.addresses else { return }
         peers.setAddresses(addresses)
-        planReview(now)
+        checks.planReview(of: peers, now)
         reviewMetering(now)
     }
 
@@ -257,73 +185,46 @@ package struct PathTable: Sendable {
         }
     }
 
-    private mutating func planReview(_ now: Instant) {
-        guard !peers.rows.isEmpty, nextReview == nil else { return }
-        nextReview = max(now, lastReview.map { $0 + Self.reviewPause } ?? now)
-    }
-
-    /// This node has moved, or its router has: any path may have ended, and better ones may exist.
-    private mutating func review(_ now: Instant) {
-        nextReview = nil
-        lastReview = now
-        let doubtful = peers.rows.all.filter { $0.value.isLive && ($0.value.isLost || !peers.isPlain($0.value)) }
-        for (node, peer) in doubtful.sorted(by: { $0.key < $1.key }) {
-            if peer.worksDirectly, peer.published.isBehindNAT, checks.isAwake(node),
-                let relay = searches.takeRelays(for: node, among: peers).first
-            {
-                // Tries a relay at once: containers wait, and the peer's router does not know the new address.
-                check(node, against: .relayed(by: relay), now)
-            }
-            if peer.works { check(node, now) }
-            search(for: node, now)
+    /// This node has moved, or its router has: the path may have ended, and a better one may exist.
+    private mutating func review(_ node: NodeID, _ now: Instant) {
+        guard let peer = peers[node] else { return }
+        // Tries a relay at once if containers wait, because the peer's router does not know the new address.
+        let needsRelay = peer.worksDirectly && peer.published.isBehindNAT && checks.isAwake(node)
+        if needsRelay, let relay = searches.takeRelays(for: node, among: peers).first {
+            check(node, against: .relayed(by: relay), now)
         }
+        if peer.works { check(node, now) }
+        search(for: node, now)
     }
 
     // MARK: Metered uplinks
 
     /// Probes the beacon's source. The peer's router may have another address, or its uplink may be back.
-    private mutating func heardBeacon(of node: NodeID, at source: Endpoint, _ now: Instant) {
-        guard let peer = peers[node], peer.metering == .contact, !peer.works || peer.path != .direct(source),
-            peers.findings[node]?.sourceTested.map({ now - $0 >= Self.beaconPause }) ?? true
-        else { return }
+    private mutating func heardBeacon(_ beacon: Beacon, from source: Endpoint, _ now: Instant) {
+        guard let node = keepalives.sender(of: beacon), peers.isBeaconDue(of: node, from: source, now) else { return }
         heard(node, from: Destination(source), now)
         peers.noteSourceTest(of: node, at: now)
-        if !peer.works, peer.path == .direct(source) { probe(node, on: peer.path, now) }
+        if !peers.works(node), peers[node]?.path == .direct(source) { probe(node, on: .direct(source), now) }
     }
 
     private mutating func reviewMetering(_ now: Instant) {
-        let nodes = peers.rows.all.filter { $0.value.metering != .off || peers.hasMeteredEnd($0.value) }.keys
-        for node in nodes.sorted() { reviewMetering(of: node, now) }
+        for node in peers.meteredPeers { reviewMetering(of: node, now) }
     }
 
     private mutating func reviewMetering(of node: NodeID, _ now: Instant) {
-        guard let previous = peers[node] else { return }
-        let metering = peers.metering(of: node, previous)
-        guard metering != previous.metering else { return }
-        peers.setMetering(metering, of: node)
+        guard let previous = peers[node], peers.updateMetering(of: node) else { return }
         if previous.isResting { search(for: node, now) }
         updateMeteredPath(of: node, after: previous, now)
     }
 
-    /// Moves the path to the contact or away from it, after the pair's metering or its containers' activity has changed.
+    /// The pair's metering has changed, or its containers' activity.
     private mutating func updateMeteredPath(of node: NodeID, after previous: PathTableRow, _ now: Instant) {
-        guard let peer = peers[node] else { return }
         effects.append(.changed(node))
-        if let contact = peer.goBetween {
-            let isIdle = !peer.policy.isKeptUp
-            guard isIdle || !peer.worksDirectly else { return }
-            peers.reset(node, to: .relayed(by: contact), isLost: false)
-            if isIdle { peers.forgetFindings(of: node) }
-        } else if peer.path.relay != nil, previous.goBetween != nil || peer.metering == .contact {
-            guard let endpoint = peer.lastDirect ?? peer.published.endpoints.first else { return }
-            peers.reset(node, to: .direct(endpoint), isLost: true)
-        } else {
-            return
-        }
+        guard peers.resetMeteredPath(of: node, after: previous) else { return }
         checks.end(node)
         searches.end(node)
         loseRelay(node, now)
-        if peer.isLive { search(for: node, now) }
+        if previous.isLive { search(for: node, now) }
     }
 
     // MARK: Containers' activity, and rests
@@ -457,24 +358,13 @@ package struct PathTable: Sendable {
         for other in waiting.sorted() { search(for: other, now) }
     }
 
-    /// A datagram on another path than the one in use suggests that the peer has moved, or has found a better path.
     private mutating func heard(_ node: NodeID, from source: Destination, _ now: Instant) {
-        guard let peer = peers[node], !peer.isResting else { return }
-        let path = source.path
-        let isInUse = path == peer.path && peers.destination(of: node) != nil
-        guard !isInUse || peer.isLost, peers.mayTry(path, to: peer) else { return }
-        guard path.endpoint.map(surroundings.mayBePeer) ?? true else { return }
-        let found = peers.findings[node] ?? PathTableRow.Findings()
-        let isNeedlessRelay = path.relay != nil && !peer.isLost && peers.isPlain(peer)
-        let isPromising = peers.isBetter(path, for: peer) && !isNeedlessRelay
-        guard isPromising || found.source != path else { return }
-        // A direct datagram is not held back by a relayed one that came just before it.
-        let isFirstDirect = path.endpoint != nil && found.source?.relay != nil
-        if let last = found.sourceTested, now - last < Self.sourcePause, !isFirstDirect { return }
-        peers.noteSourceTest(of: node, at: now)
-        if isInUse { return peer.isLive ? check(node, isAwake: true, now) : () }
-        peers.setSource(path, of: node)
-        if isPromising { probe(node, on: path, now) } else { check(node, against: path, now) }
+        switch peers.noteDatagram(of: node, on: source.path, now) {
+        case .none: break
+        case .check: check(node, isAwake: true, now)
+        case .probe: probe(node, on: source.path, now)
+        case .compare: check(node, against: source.path, now)
+        }
     }
 
     // MARK: Searches
@@ -504,10 +394,7 @@ package struct PathTable: Sendable {
 
     private mutating func finishSearch(for node: NodeID, _ now: Instant) {
         guard let peer = peers[node] else { return }
-        if !peer.works, peer.evidence != .failed {
-            peers.markFailed(node)
-            effects.append(.changed(node))
-        }
+        if !peer.works, peers.markFailed(node) { effects.append(.changed(node)) }
         if !peer.works, peer.policy.isOnDemand { effects.append(.failed(node)) }
         peers.noteEndOfSearch(for: node)
         if !peer.worksDirectly, !peers.hasMeteredEnd(peer) {
@@ -530,6 +417,12 @@ package struct PathTable: Sendable {
             }
         }
         searches.pause(node, limit: pauseLimit, among: peers, now, using: &random)
+    }
+
+    private mutating func reprobe(_ node: NodeID, _ now: Instant) {
+        guard let paths = peers.pathsToReprobe(node) else { return }
+        for path in paths { probe(node, on: path, now) }
+        peers.forgetSource(of: node)
     }
 
     private mutating func probe(_ node: NodeID, on path: Path, offersRest: Bool = false, _ now: Instant) {
@@ -633,27 +526,6 @@ package struct PathTable: Sendable {
         if peers.findings[node]?.seenAs != endpoint { effects.append(.changed(node)) }
         if !surroundings.isBehindNAT, !surroundings.isOwn(endpoint.address) { effects.append(.translated(endpoint)) }
         let hasRouterChanged = peers.noteSeen(at: endpoint, by: node)
-        if hasRouterChanged { planReview(now) }
-    }
-
-    // MARK: Peers that are out of reach
-
-    /// Probes the candidates of a member that is down, unless the failure detector's ping covers them.
-    private mutating func reprobe(_ node: NodeID, _ now: Instant) {
-        guard let peer = peers[node], !peer.works, !peers.isPlain(peer) || peer.published.endpoints.count > 1 else {
-            return
-        }
-        let staysOnLAN = peers.hasMeteredEnd(peer) && node != surroundings.contact
-        for path in peer.candidates(peers.findings[node], in: surroundings).map(Path.direct)
-        where !staysOnLAN || peers.isOnLAN(path, to: peer) {
-            probe(node, on: path, now)
-        }
-        peers.setSource(nil, of: node)
-    }
-
-    private mutating func reconnect(_ now: Instant) {
-        let round = reconnection.advance(among: peers, now, using: &random)
-        for node in round.probes { reprobe(node, now) }
-        effects += round.effects
+        if hasRouterChanged { checks.planReview(of: peers, now) }
     }
 }

@@ -146,6 +146,23 @@ extension PeerPaths {
         return surroundings.mayBePeer(first) && isBest(peer)
     }
 
+    /// The paths to these endpoints whose proof would replace the path in use.
+    func betterPaths(to node: NodeID, at endpoints: [Endpoint]) -> [Path] {
+        guard let peer = rows[node] else { return [] }
+        let usable = endpoints.filter(surroundings.mayBePeer).prefix(PathTableRow.maxCandidates)
+        return usable.map(Path.direct).filter { isBetter($0, for: peer) }
+    }
+
+    /// The candidates of a peer that is out of reach. Nil if the failure detector's ping covers them.
+    func pathsToReprobe(_ node: NodeID) -> [Path]? {
+        guard let peer = rows[node], !peer.works, !isPlain(peer) || peer.published.endpoints.count > 1 else {
+            return nil
+        }
+        let staysOnLAN = hasMeteredEnd(peer) && node != surroundings.contact
+        let candidates = peer.candidates(findings[node], in: surroundings).map(Path.direct)
+        return staysOnLAN ? candidates.filter { isOnLAN($0, to: peer) } : candidates
+    }
+
     /// Whether a new flow reaches the peer. Behind a port forward, only its place among the seeds may show that.
     func isPublic(_ peer: PathTableRow) -> Bool {
         !peer.published.isBehindNAT || peer.lastDirect.map(surroundings.seeds.contains) == true
@@ -167,13 +184,5 @@ extension PeerPaths {
         case .directOrContact: path.relay == nil || path.relay == peer.goBetween
         case .lan: isOnLAN(path, to: peer)
         }
-    }
-
-    /// The metering that the two records and the last direct path call for.
-    func metering(of node: NodeID, _ peer: PathTableRow) -> PathTableRow.Metering {
-        guard let contact = surroundings.contact ?? peer.published.contact else { return .off }
-        if let last = peer.lastDirect, isOnLAN(.direct(last), to: peer) { return .near }
-        if contact == node || contact == nodeID { return .contact }
-        return surroundings.pausesPaths && peer.published.pausesPaths ? .onDemand(through: contact) : .off
     }
 }

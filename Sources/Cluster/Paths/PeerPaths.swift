@@ -8,6 +8,17 @@ package import LeaseLedger
 package struct PeerPaths: Sendable {
     typealias Rows = OverlayDictionary<NodeID, PathTableRow>
 
+    /// What a peer's datagram calls for.
+    enum SourceTest {
+        case none
+        /// The lost path in use may work again.
+        case check
+        /// The datagram's path would be better than the path in use.
+        case probe
+        /// The peer may have moved: check the path in use against the datagram's.
+        case compare
+    }
+
     /// This node's.
     let nodeID: NodeID
     private(set) var surroundings = Surroundings()
@@ -22,6 +33,10 @@ package struct PeerPaths: Sendable {
     /// When this process last stalled. The answers to earlier questions say nothing about the round trip.
     private var stalledAt = Instant.zero
 
+    private static let sourcePause = Duration.milliseconds(250)
+    /// Anybody on the way can repeat a beacon, and the probes cost the metered node.
+    private static let beaconPause = Duration.seconds(10)
+
     init(nodeID: NodeID) {
         self.nodeID = nodeID
         relays = Relays(nodeID: nodeID)
@@ -32,7 +47,7 @@ package struct PeerPaths: Sendable {
     // MARK: Paths and their evidence
 
     /// Makes `path` the path in use. The peer has answered a question that was sent on it at `sentAt`.
-    /// - Returns: whether the answer has measured the round trip.
+    /// - Returns: whether the answer has measured the path's `RoundTrip`, which all waits for the peer follow.
     mutating func prove(_ path: Path, to node: NodeID, sentAt: Instant, _ now: Instant) -> Bool {
         guard var peer = rows[node] else { return false }
         if !peer.works || hasOldProof(peer, now) { noteMinorChange(of: node) }
@@ -51,14 +66,20 @@ package struct PeerPaths: Sendable {
         return isMeasured
     }
 
-    /// The peer has stopped answering. A live peer whose search has failed stays failed.
+    /// The peer has stopped answering. The path stays in use until another is proven, or the peer's record withdraws it.
+    /// A live peer whose search has failed stays failed.
     mutating func markLost(_ node: NodeID) {
         guard let peer = rows[node], !peer.isLost || !peer.isLive else { return }
         rows[node]?.evidence = .lost
     }
 
     /// A search has found no path.
-    mutating func markFailed(_ node: NodeID) { rows[node]?.evidence = .failed }
+    /// - Returns: whether it is the first search to fail since the path was lost.
+    @discardableResult mutating func markFailed(_ node: NodeID) -> Bool {
+        guard let peer = rows[node], peer.evidence != .failed else { return false }
+        rows[node]?.evidence = .failed
+        return true
+    }
 
     /// Replaces the path without a proof. The new one is untested, or lost from the start.
     mutating func reset(_ node: NodeID, to path: Path, isLost: Bool) {
@@ -126,8 +147,6 @@ package struct PeerPaths: Sendable {
         if wasQuiet || activity == .quiet { noteMinorChange(of: node) }
     }
 
-    mutating func setMetering(_ metering: PathTableRow.Metering, of node: NodeID) { rows[node]?.metering = metering }
-
     /// Also drops what searches have found, because the routers will forget the pair's ports.
     mutating func beginRest(of node: NodeID) {
         rows[node]?.isResting = true
@@ -136,6 +155,48 @@ package struct PeerPaths: Sendable {
 
     mutating func endRest(of node: NodeID) {
         if rows[node]?.isResting == true { rows[node]?.isResting = false }
+    }
+
+    // MARK: Metered uplinks
+
+    /// The peers whose metering depends on this node's record and addresses, in the order of their IDs.
+    var meteredPeers: [NodeID] {
+        rows.all.filter { _, peer in peer.metering != .off || hasMeteredEnd(peer) }.keys.sorted()
+    }
+
+    /// - Returns: whether the pair's metering has changed.
+    mutating func updateMetering(of node: NodeID) -> Bool {
+        guard let peer = rows[node] else { return false }
+        let metering = metering(of: node, peer)
+        guard metering != peer.metering else { return false }
+        rows[node]?.metering = metering
+        return true
+    }
+
+    /// Moves the path to the contact or away from it, if the pair's metering and its containers' activity call for that.
+    /// - Returns: whether the path was reset.
+    mutating func resetMeteredPath(of node: NodeID, after previous: PathTableRow) -> Bool {
+        guard let peer = rows[node] else { return false }
+        if let contact = peer.goBetween {
+            let isIdle = !peer.policy.isKeptUp
+            guard isIdle || !peer.worksDirectly else { return false }
+            reset(node, to: .relayed(by: contact), isLost: false)
+            if isIdle { findings[node] = nil }
+            return true
+        }
+        guard peer.path.relay != nil, previous.goBetween != nil || peer.metering == .contact,
+            let endpoint = peer.lastDirect ?? peer.published.endpoints.first
+        else { return false }
+        reset(node, to: .direct(endpoint), isLost: true)
+        return true
+    }
+
+    /// The metering that the two records and the last direct path call for.
+    private func metering(of node: NodeID, _ peer: PathTableRow) -> PathTableRow.Metering {
+        guard let contact = surroundings.contact ?? peer.published.contact else { return .off }
+        if let last = peer.lastDirect, isOnLAN(.direct(last), to: peer) { return .near }
+        if contact == node || contact == nodeID { return .contact }
+        return surroundings.pausesPaths && peer.published.pausesPaths ? .onDemand(through: contact) : .off
     }
 
     // MARK: Relays and detours
@@ -158,14 +219,38 @@ package struct PeerPaths: Sendable {
 
     // MARK: Findings
 
-    mutating func forgetFindings(of node: NodeID) { findings[node] = nil }
+    /// A datagram on another path than the one in use suggests that the peer has moved, or has found a better path.
+    mutating func noteDatagram(of node: NodeID, on path: Path, _ now: Instant) -> SourceTest {
+        guard let peer = rows[node], !peer.isResting else { return .none }
+        let isInUse = path == peer.path && destination(of: node) != nil
+        guard !isInUse || peer.isLost, mayTry(path, to: peer) else { return .none }
+        guard path.endpoint.map(surroundings.mayBePeer) ?? true else { return .none }
+        let found = findings[node] ?? PathTableRow.Findings()
+        let isNeedlessRelay = path.relay != nil && !peer.isLost && isPlain(peer)
+        let isPromising = isBetter(path, for: peer) && !isNeedlessRelay
+        guard isPromising || found.source != path else { return .none }
+        // A direct datagram is not held back by a relayed one that came just before it.
+        let isFirstDirect = path.endpoint != nil && found.source?.relay != nil
+        if let last = found.sourceTested, now - last < Self.sourcePause, !isFirstDirect { return .none }
+        noteSourceTest(of: node, at: now)
+        if isInUse { return peer.isLive ? .check : .none }
+        findings[node]?.source = path
+        return isPromising ? .probe : .compare
+    }
+
+    /// Whether a metered peer's beacon is worth a test of its source.
+    func isBeaconDue(of node: NodeID, from source: Endpoint, _ now: Instant) -> Bool {
+        guard let peer = rows[node], peer.metering == .contact else { return false }
+        if peer.works, peer.path == .direct(source) { return false }
+        return findings[node]?.sourceTested.map { now - $0 >= Self.beaconPause } ?? true
+    }
 
     /// This node acts on a datagram that came on another path than the one in use, or on a lost one.
     mutating func noteSourceTest(of node: NodeID, at now: Instant) {
         findings[node, default: .init()].sourceTested = now
     }
 
-    mutating func setSource(_ path: Path?, of node: NodeID) { findings[node]?.source = path }
+    mutating func forgetSource(of node: NodeID) { findings[node]?.source = nil }
 
     mutating func noteEndOfSearch(for node: NodeID) {
         guard let peer = rows[node] else { return }

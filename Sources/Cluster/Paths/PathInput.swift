@@ -1,0 +1,61 @@
+package import Addressing
+package import LeaseLedger
+
+/// What gossip tells the table, and what the table asks gossip to do.
+extension PathTable {
+    package enum Input {
+        /// A peer's record is new or has changed. `stored`: the endpoint that an earlier instance has proven.
+        case record(NodeRecord, stored: Endpoint? = nil)
+        /// This node's record has changed.
+        case own(NodeRecord, overlay: IPv4Block)
+        case addresses([LocalAddress])
+        case seeds([Endpoint])
+        case liveness(NodeID, isLive: Bool)
+        /// The failure detector has sent a ping on the peer's path.
+        case pinged(NodeID, sequence: UInt32)
+        /// The failure detector tries to reach a member that is down.
+        case reprobed(NodeID)
+        /// A datagram of the peer has arrived.
+        case heard(NodeID, from: Destination)
+        case beacon(Beacon, from: Endpoint)
+        /// The peer has answered a ping.
+        case acknowledged(sequence: UInt32, by: NodeID, from: Destination)
+        /// The peer has answered `Effect.pingFromPort` at this port.
+        case answeredAtSparePort(UInt16, by: NodeID, from: Endpoint)
+        /// A member answers `Effect.ask`.
+        case answered(Endpoint, number: UInt64, by: NodeID)
+        /// `isSeed`: the operator has named the source.
+        case message(PathMessage, by: NodeID, from: Destination, isSeed: Bool)
+        /// The containers' packets do not arrive.
+        case doubted(NodeID)
+        /// The peer's public name leads to these endpoints.
+        case named([Endpoint], NodeID)
+        /// The containers' packets do not arrive on these paths, which gossip passes.
+        case avoid([Path], NodeID)
+        case activity(PathActivity, of: NodeID)
+        case paused(Duration)
+        /// The node's timer was late by this much.
+        case delayed(Duration)
+        case tick
+    }
+
+    package enum Effect: Equatable {
+        case send(PathMessage, to: Destination)
+        case ping(NodeID, sequence: UInt32, to: Destination)
+        /// Ping from another socket than gossip's. Nil: at a spare port.
+        case pingFromPort(UInt16?, NodeID, sequence: UInt32, to: Endpoint)
+        /// The endpoint's entry in `movedPorts` has changed.
+        case portMoved(Endpoint, to: UInt16?)
+        /// Ask a member where it sees a peer, or at which port it relays the packets for that peer.
+        case ask(NodeID, about: NodeID, relayed: Bool, number: UInt64)
+        case keepalive(Endpoint, Beacon? = nil)
+        /// A search across a metered uplink has found no path.
+        case failed(NodeID)
+        /// The peer's `PathStatus` has changed in more than the age of its proof.
+        case changed(NodeID)
+        /// A peer sees this node at an address that is not its own.
+        case translated(Endpoint)
+        /// The estimate for the peer has changed.
+        case measured(NodeID, RoundTrip)
+    }
+}

@@ -109,16 +109,16 @@ import Testing
     @Test func `a datagram from another source is tested once, and datagrams on a working path never`() throws {
         var peers = try PeerPaths(of: .server(1), .server(2))
         peers.reach(peer, on: .direct(.open(2)))
-        #expect(peers.noteDatagram(of: peer, on: .direct(.open(2)), start) == .none)
+        #expect(peers.noteDatagram(of: peer, on: .direct(.open(2)), start) == .ignore)
         #expect(peers.noteDatagram(of: peer, on: .direct(.open(9)), start) == .compare)
-        #expect(peers.noteDatagram(of: peer, on: .direct(.open(9)), start + .seconds(1)) == .none)
+        #expect(peers.noteDatagram(of: peer, on: .direct(.open(9)), start + .seconds(1)) == .ignore)
     }
 
     @Test func `the sources of a lost peer are tested at most four times a second`() throws {
         var peers = try PeerPaths(of: .server(1), .server(2))
         peers.markLost(peer)
         #expect(peers.noteDatagram(of: peer, on: .direct(.open(9)), start) == .probe)
-        #expect(peers.noteDatagram(of: peer, on: .direct(.open(8)), start + .milliseconds(249)) == .none)
+        #expect(peers.noteDatagram(of: peer, on: .direct(.open(8)), start + .milliseconds(249)) == .ignore)
         #expect(peers.noteDatagram(of: peer, on: .direct(.open(2)), start + .milliseconds(250)) == .check)
     }
 

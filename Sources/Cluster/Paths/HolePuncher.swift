@@ -83,19 +83,13 @@ struct HolePuncher: Sendable {
         }
         // The peer must open its router, unless the only better candidates are the endpoints in its record.
         let needsPeer = !peer.works || peers.rank(of: peer.path, to: peer) > .translated
-        let isRelayedAndIntroduced = search.isIntroduced && peers.carriesPackets(peer)
-        let maxRounds =
-            if peer.lacksDetour {
-                HolePunchSchedule.maxRounds
-            } else if !needsPeer {
-                1
-            } else {
-                isRelayedAndIntroduced ? Self.introducedRounds : HolePunchSchedule.maxRounds
-            }
-        guard search.round < maxRounds else { return .exhausted }
+        let hasRelay = search.isIntroduced && peers.carriesPackets(peer)
+        guard search.round < Self.roundCount(for: peer, needsPeer: needsPeer, hasRelay: hasRelay) else {
+            return .exhausted
+        }
         searches[node]?.finishRound(peer.roundTrip, now)
-        let needsRelay = peer.lacksDetour || needsPeer && !isRelayedAndIntroduced
-        let members = needsRelay ? takeRelays(for: node, among: peers) : []
+        let needsIntroduction = needsPeer && !hasRelay
+        let members = needsIntroduction || peer.lacksDetour ? takeRelays(for: node, among: peers) : []
         return .probe(Self.directPaths(to: node, peer, among: peers), through: members)
     }
 
@@ -104,6 +98,7 @@ struct HolePuncher: Sendable {
         _ node: NodeID, limit: Duration? = nil, among peers: PeerPaths, _ now: Instant, using random: inout SplitMix64
     ) {
         guard let peer = peers[node] else { return }
+        // An idle path counts as lost, because nothing renews its proof.
         let works = peer.works && peer.policy.isKeptUp
         // In a large cluster, all searches together send a few datagrams a second.
         let share = Duration.seconds(searches.count * (works && peer.worksDirectly ? 2 : 6))
@@ -125,6 +120,13 @@ struct HolePuncher: Sendable {
         return chosen
     }
 
+    /// - Parameter hasRelay: whether a relay carries the packets, and has introduced the two nodes in this search.
+    private static func roundCount(for peer: PathTableRow, needsPeer: Bool, hasRelay: Bool) -> Int {
+        if peer.lacksDetour { return HolePunchSchedule.maxRounds }
+        if !needsPeer { return 1 }
+        return hasRelay ? introducedRounds : HolePunchSchedule.maxRounds
+    }
+
     private static func isDone(_ node: NodeID, _ peer: PathTableRow, among peers: PeerPaths) -> Bool {
         guard peer.policy.isKeptUp else { return lanPaths(to: peer, among: peers).isEmpty }
         let hasBestPath = peer.works && peers.isBest(peer)
@@ -143,7 +145,8 @@ struct HolePuncher: Sendable {
         let isPeerUnaware = isTranslated && peer.published.provesPaths && !peer.published.isBehindNAT
         let probesPathInUse = isPeerUnaware || lacksOwnAddress(node, peer, among: peers)
         return peer.candidates(peers.findings[node], in: peers.surroundings).map(Path.direct).filter { path in
-            probesPathInUse && path == peer.path || peers.isBetter(path, for: peer)
+            let isWanted = probesPathInUse && path == peer.path
+            return isWanted || peers.isBetter(path, for: peer)
         }
     }
 

@@ -29,7 +29,8 @@ struct Keepalives: Sendable {
     mutating func forgetBeacon(of node: NodeID) { senders = senders.filter { $0.value != node } }
 
     mutating func sendRound(to peers: PeerPaths, _ now: Instant) -> [PathTable.Effect] {
-        let (surroundings, findings) = (peers.surroundings, peers.findings)
+        let surroundings = peers.surroundings
+        let findings = peers.findings
         nextDeadline = now + Self.interval
         var endpoints: Set<Endpoint> = []
         for (node, peer) in peers.rows.all where Self.isNeeded(for: node, peer, findings[node], surroundings) {

@@ -360,7 +360,7 @@ package struct PathTable: Sendable {
 
     private mutating func heard(_ node: NodeID, from source: Destination, _ now: Instant) {
         switch peers.noteDatagram(of: node, on: source.path, now) {
-        case .none: break
+        case .ignore: break
         case .check: check(node, isAwake: true, now)
         case .probe: probe(node, on: source.path, now)
         case .compare: check(node, against: source.path, now)

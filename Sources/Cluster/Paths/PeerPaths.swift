@@ -10,7 +10,7 @@ package struct PeerPaths: Sendable {
 
     /// What a peer's datagram calls for.
     enum SourceTest {
-        case none
+        case ignore
         /// The lost path in use may work again.
         case check
         /// The datagram's path would be better than the path in use.
@@ -221,19 +221,19 @@ package struct PeerPaths: Sendable {
 
     /// A datagram on another path than the one in use suggests that the peer has moved, or has found a better path.
     mutating func noteDatagram(of node: NodeID, on path: Path, _ now: Instant) -> SourceTest {
-        guard let peer = rows[node], !peer.isResting else { return .none }
+        guard let peer = rows[node], !peer.isResting else { return .ignore }
         let isInUse = path == peer.path && destination(of: node) != nil
-        guard !isInUse || peer.isLost, mayTry(path, to: peer) else { return .none }
-        guard path.endpoint.map(surroundings.mayBePeer) ?? true else { return .none }
+        guard !isInUse || peer.isLost, mayTry(path, to: peer) else { return .ignore }
+        guard path.endpoint.map(surroundings.mayBePeer) ?? true else { return .ignore }
         let found = findings[node] ?? PathTableRow.Findings()
         let isNeedlessRelay = path.relay != nil && !peer.isLost && isPlain(peer)
         let isPromising = isBetter(path, for: peer) && !isNeedlessRelay
-        guard isPromising || found.source != path else { return .none }
+        guard isPromising || found.source != path else { return .ignore }
         // A direct datagram is not held back by a relayed one that came just before it.
         let isFirstDirect = path.endpoint != nil && found.source?.relay != nil
-        if let last = found.sourceTested, now - last < Self.sourcePause, !isFirstDirect { return .none }
+        if let last = found.sourceTested, now - last < Self.sourcePause, !isFirstDirect { return .ignore }
         noteSourceTest(of: node, at: now)
-        if isInUse { return peer.isLive ? .check : .none }
+        if isInUse { return peer.isLive ? .check : .ignore }
         findings[node]?.source = path
         return isPromising ? .probe : .compare
     }

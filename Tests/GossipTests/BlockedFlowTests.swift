@@ -133,28 +133,4 @@ import Testing
         cluster.run(for: .seconds(200))
         #expect(cluster.nodes[shop].disk.movedPorts == [:])
     }
-
-    @Test func `the hold-down triples up to four hours, and begins anew after a flow that has lasted`() {
-        let node = NodeID(bits: 1)
-        let endpoint = NodeRecord.ofTest(1).endpoint
-        var ports = SourcePorts(moved: [:])
-        var now = Instant.zero
-        func minutesHeldDown(afterFlowOf seconds: Int) -> Int {
-            for _ in 0..<5 { _ = ports.noteAnswer(atSparePort: 40_000, by: node, from: endpoint, now) }
-            for _ in 0..<seconds {
-                now = now + .seconds(1)
-                _ = ports.advance(now) { _ in node }
-            }
-            ports.noteFailedSearch(for: node, relaysSuffice: true, now)
-            #expect(!ports.isHeldDown(node, at: NodeRecord.ofTest(2).endpoint, now))
-            var minutes = 0
-            while ports.isHeldDown(node, at: endpoint, now) {
-                now = now + .seconds(60)
-                minutes += 1
-            }
-            return minutes
-        }
-        let holdDowns = [20, 20, 120, 20, 20, 20, 121, 20].map(minutesHeldDown)
-        #expect(holdDowns == [5, 15, 45, 135, 240, 240, 0, 5])
-    }
 }

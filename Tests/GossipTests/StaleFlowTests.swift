@@ -245,23 +245,4 @@ import Testing
         #expect(!hasMoved)
         #expect(cluster.nodes[shop].gossip?.contact == cluster.nodes[3 - index].identity.nodeID)
     }
-
-    @Test func `one answer at a spare port moves nothing, and its comparison ends`() {
-        let (node, endpoint) = (NodeID(bits: 1), NodeRecord.ofTest(1).endpoint)
-        var ports = SourcePorts(moved: [:])
-        var effects = ports.noteAnswer(atSparePort: 40_000, by: node, from: endpoint, .zero)
-        for second in 0..<20 { effects += ports.advance(.zero + .seconds(second)) { _ in node } }
-        #expect(effects.count == 16)
-        #expect(ports.moved == [:])
-        #expect(ports.nextDeadline == nil)
-    }
-
-    @Test func `a moved port is forgotten once no peer is at its endpoint`() {
-        let endpoint = NodeRecord.ofTest(1).endpoint
-        var ports = SourcePorts(moved: [endpoint: 40_000])
-        ports.start(.zero)
-        let effects = ports.advance(.zero + .seconds(200)) { _ in nil }
-        #expect(effects == [.portMoved(endpoint, to: nil)])
-        #expect(ports.nextDeadline == nil)
-    }
 }

@@ -86,3 +86,16 @@ extension PeerPaths {
         if path.endpoint != nil { addRelay(node) }
     }
 }
+
+extension LeaseLedger.Identity {
+    /// A signature is the signer's key, and then the signed bytes.
+    static func node(_ number: UInt8) -> Self {
+        Self(clusterID: 1, nodeID: .node(number), publicKey: [number], runNonce: 1, sign: { [number] + $0 })
+    }
+}
+
+let verifySignature: SignatureCheck = { signature, bytes, key in signature == key + bytes }
+
+extension ProofExchange {
+    init(of number: UInt8) { self.init(identity: .node(number), verify: verifySignature) }
+}

@@ -4,15 +4,6 @@ import Testing
 
 @testable import Paths
 
-extension ProofExchange {
-    /// A signature is the signer's key and then the signed bytes.
-    init(of number: UInt8) {
-        let identity = LeaseLedger.Identity(
-            clusterID: 1, nodeID: .node(number), publicKey: [number], runNonce: 1, sign: { [number] + $0 })
-        self.init(identity: identity, verify: { signature, bytes, key in signature == key + bytes })
-    }
-}
-
 /// Node 1 asks, and node 2 answers.
 @Suite struct ProofExchangeTests {
     enum Flaw: CaseIterable { case none, otherSigner, otherMember, otherSource, changed, late }

@@ -72,6 +72,15 @@ import Testing
         #expect(try step() == .probeLAN([.direct(neighbour.endpoint)]))
     }
 
+    @Test mutating func `a path may become idle after the last round of a search`() throws {
+        _ = try search()
+        try peers.becomeMetered(contact: .node(3))
+        var neighbour = NodeRecord.site(2).withPauses
+        neighbour.endpoint.address = try AnyIPAddress(parsing: "192.168.1.7")
+        _ = peers.update(neighbour)
+        #expect(try step() == .probeLAN([.direct(neighbour.endpoint)]))
+    }
+
     @Test(arguments: [(nil, [1, 2, 4, 8, 16, 32, 60, 60]), (30, [1, 2, 4, 8, 16, 30, 30, 30])] as [(Int?, [Double])])
     mutating func `the pause between searches doubles up to its limit`(limit: Int?, seconds: [Double]) throws {
         for longest in seconds {

@@ -180,9 +180,9 @@ private struct HolePunchSchedule: Sendable, Expiring {
     /// A round waits at least for the answers on the previous path. Only the last one allows for an unknown slow link.
     mutating func finishRound(_ roundTrip: RoundTrip, _ now: Instant) {
         if round == 0 { began = now }
-        let isLast = round == Self.maxRounds - 1
-        deadline = now + max(Self.waits[round], isLast ? roundTrip.timeout : roundTrip.smoothed ?? .zero)
-        round += 1
+        round = min(round + 1, Self.maxRounds)
+        let answerTime = round == Self.maxRounds ? roundTrip.timeout : roundTrip.smoothed ?? .zero
+        deadline = now + max(Self.waits[round - 1], answerTime)
     }
 
     mutating func finish(longestPause: Duration, _ now: Instant, using random: inout SplitMix64) {

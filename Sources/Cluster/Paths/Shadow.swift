@@ -1449,7 +1449,7 @@ enum Shadow {
         mutating func finishRound(_ roundTrip: RoundTrip, _ now: Instant) {
             if round == 0 { began = now }
             let isLast = round == Self.maxRounds - 1
-            deadline = now + max(Self.waits[round], isLast ? roundTrip.timeout : roundTrip.smoothed ?? .zero)
+            deadline = now + max(Self.waits[min(round, Self.maxRounds - 1)], isLast ? roundTrip.timeout : roundTrip.smoothed ?? .zero)
             round += 1
         }
 

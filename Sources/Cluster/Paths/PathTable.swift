@@ -24,14 +24,12 @@ package struct PathTable: Sendable {
     private var searches = HolePuncher()
     /// Collected while an input is handled.
     private var effects: [Effect] = []
-    private var shadow: Shadow.PathTable
 
     /// - Parameter movedPorts: those of the last instance.
     package init(
         identity: LeaseLedger.Identity, verify: @escaping SignatureCheck, seed: UInt64,
         movedPorts: [Endpoint: UInt16] = [:]
     ) {
-        shadow = Shadow.PathTable(identity: identity, verify: verify, seed: seed, movedPorts: movedPorts)
         reconnection = Reconnection(movedPorts: movedPorts)
         proofs = ProofExchange(identity: identity, verify: verify)
         random = SplitMix64(seed: seed)
@@ -71,8 +69,6 @@ package struct PathTable: Sendable {
             proofs.noteDelay(delay, at: now)
         case .tick: advance(now)
         }
-        let expected = shadow.handle(input, at: now)
-        shadow.compare(with: self, effects, expected: expected, random: random, now)
         defer { effects = [] }
         return effects
     }
@@ -114,17 +110,12 @@ package struct PathTable: Sendable {
         reconnection.remove(node)
         loseRelay(node, now)
         keepalives.forgetBeacon(of: node)
-        let expected = shadow.remove(node, at: now)
-        shadow.compare(with: self, effects, expected: expected, random: random, now)
         defer { effects = [] }
         return effects
     }
 
     /// Takes over the peers of a cluster that has been running for a long time. For simulations.
-    package mutating func join(_ rows: OverlayDictionary<NodeID, PathTableRow>) {
-        shadow.join(rows)
-        peers.replaceAll(with: rows)
-    }
+    package mutating func join(_ rows: OverlayDictionary<NodeID, PathTableRow>) { peers.replaceAll(with: rows) }
 
     // MARK: Records and liveness
 

@@ -65,6 +65,16 @@ on 1 'nft delete table inet outage; grep -q 1300 /etc/felt/feltd.json; grep -q M
 pods_meet 2 1
 step "a setting returns if the only peer falls silent just then"
 
+on 1 'mkdir /root/bin; cat >/root/bin/systemctl; chmod +x /root/bin/systemctl' <<'HANGING'
+#!/bin/sh
+[ "$1" != stop ] || exec sleep 60
+exec /usr/bin/systemctl "$@"
+HANGING
+fails_with 1 'PATH=/root/bin:$PATH feltd up --no-relay' '*stop feltd.service` did not end within 30 s*Kept --no-relay*'
+on 1 'grep -q relay /etc/felt/feltd.json; feltd up >/dev/null'
+pods_meet 2 1
+step "a systemctl that hangs is named, and so is the setting that stays"
+
 on 2 ': >/etc/felt/token; sync'
 power_off 2
 boot 2

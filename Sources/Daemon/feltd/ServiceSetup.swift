@@ -177,7 +177,11 @@ extension ServiceSetup: UpService {
         return (settings == .new ? newcomer : previous).wait(end: end, until: isReached)
     }
 
-    func restart() throws(StartFailure) { try SystemdService.restart() }
+    func restart() throws(StartFailure) {
+        do { try SystemdService.restart() } catch {
+            throw StartFailure("\(error). Kept \(changedFlags) for feltd's next start")
+        }
+    }
 
     func disable() throws(StartFailure) { try SystemdService.disable() }
 

@@ -58,7 +58,7 @@ wireguard-test: test-deps build build-tests
 
 # Runs the tests that mix the new programs with those of each release in FORMER. These are built from the git history,
 # unless FELT_FORMER_BIN_DIR names one folder with a feltd and a leasectl.
-FORMER = d6ac7d0 abc102d fe849b05 125b0dc7 e2547732 a3caf28f 9ebccbf2
+FORMER = d6ac7d0 abc102d fe849b05 125b0dc7 e2547732 a3caf28f 9ebccbf2 efae8c87
 FORMER_FOLDERS = $(or $(FELT_FORMER_BIN_DIR),$(FORMER:%=.build/former/%/.build/release))
 # Runs a command for each folder, which is in $former. All of them run, even if one fails.
 EACH_FORMER = for former in $(abspath $(FORMER_FOLDERS)); do echo "With $$former" && $(1) || failed="$$failed $$former"; \

@@ -8,13 +8,15 @@ import signal
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 from pathlib import Path
-from typing import IO, Self
+from typing import IO, TypeVar
 
 from feltlab.commands import run, try_run
 
 PREFIX = "feltlab"
 CLONE_NEWNET = 0x40000000
 NUMBERS = itertools.count()
+# Ubuntu 22.04 has Python 3.10, which lacks typing.Self.
+Lab = TypeVar("Lab", bound="Namespaces")
 
 libc = ctypes.CDLL(None, use_errno=True)
 
@@ -27,7 +29,7 @@ class Namespaces:
         self.prefix = f"{PREFIX}{os.getpid()}-{next(NUMBERS)}-"
         self.made: list[str] = []
 
-    def __enter__(self) -> Self:
+    def __enter__(self: Lab) -> Lab:
         return self
 
     def __exit__(self, *_: object) -> None:

@@ -147,7 +147,8 @@ extension VXLANParameters {
             case IFLA_VXLAN_PROXY, IFLA_VXLAN_RSC, IFLA_VXLAN_L2MISS, IFLA_VXLAN_L3MISS, IFLA_VXLAN_REMCSUM_TX:
                 hasOtherFeatures = hasOtherFeatures || value.isOn
             case IFLA_VXLAN_GPE, IFLA_VXLAN_REMCSUM_NOPARTIAL: readsPortOtherwise = true
-            case IFLA_VXLAN_COLLECT_METADATA, IFLA_VXLAN_VNIFILTER, IFLA_VXLAN_REMCSUM_RX, IFLA_VXLAN_UDP_ZERO_CSUM6_RX:
+            // COLLECT_METADATA also covers IFLA_VXLAN_VNIFILTER (Linux 5.18), which the kernel refuses without it.
+            case IFLA_VXLAN_COLLECT_METADATA, IFLA_VXLAN_REMCSUM_RX, IFLA_VXLAN_UDP_ZERO_CSUM6_RX:
                 readsPortOtherwise = readsPortOtherwise || value.isOn
             default: break
             }

@@ -148,7 +148,7 @@ def fetch_by_name(felt: Felt, field: Field, leasectl: str) -> None:
         while not (page := try_run(*python_in_pod(1, "resolv.conf", "-c", fetch))):
             if time.monotonic() > deadline:
                 has_ended = servers[0].poll() is not None
-                cause = "; `leasectl names serve` has ended, and needs dnsmasq 2.89 or later" if has_ended else ""
+                cause = "; `leasectl names serve` has ended, and needs dnsmasq 2.85 or later" if has_ended else ""
                 sys.exit(f"demo: {url} does not answer{cause}")
             time.sleep(0.2)
         expect_line(show(leasectl, "--socket", felt.socket_path(1), "names"), address, "n2")

@@ -12,7 +12,8 @@ Name: felt
 Version: %{felt_version}
 Release: 1
 Summary: Overlay network without a control plane
-License: Apache-2.0
+# Those of the linked code too: see the file `copyright`.
+License: Apache-2.0 AND Apache-2.0 WITH Swift-exception AND BSD-3-Clause AND Brian-Gladman-3-Clause AND CC0-1.0 AND MIT AND blessing
 # rpmbuild adds the libraries.
 Requires: nftables
 Requires(post): coreutils, shadow-utils

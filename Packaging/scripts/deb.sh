@@ -12,7 +12,6 @@ chmod 755 "$root"
 
 Packaging/scripts/install.sh "$binaries" "$root"
 documents=$root/usr/share/doc/felt
-install -D -m 644 Packaging/deb/copyright "$documents/copyright"
 maintainer=${DEB_MAINTAINER:-The Felt developers <felt@felt.invalid>}
 date=$(git log -1 --format=%cD 2>/dev/null || date -R)
 printf 'felt (%s) unstable; urgency=medium\n\n  * See CHANGELOG.md.\n\n -- %s  %s\n' "$version" "$maintainer" "$date" |

@@ -17,6 +17,12 @@ page() { # name.section
     gzip -9n >"$root/usr/share/man/man${1##*.}/$1.gz"
 }
 
+# Slim images drop all documents of a package except this one.
+notices=$(mktemp)
+trap 'rm -f "$notices"' EXIT
+Packaging/scripts/licences.py "$binaries" >"$notices"
+file "$notices" /usr/share/doc/felt/copyright
+
 program feltd sbin
 program leasectl bin
 file Packaging/systemd/feltd.service /usr/lib/systemd/system/feltd.service

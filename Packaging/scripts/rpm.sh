@@ -16,7 +16,9 @@ for script in postinst prerm postrm; do sed '1d; s/%/%%/g' "$work/control/$scrip
 install -D -m 644 "$(dirname "$0")/../../LICENSE" "$work/root/usr/share/licenses/felt/LICENSE"
 
 cd "$work/root"
-rm -r usr/share/lintian usr/share/doc/felt/copyright usr/share/doc/felt/changelog.gz
+# rpm installs a licence even where it leaves out documents.
+mv usr/share/doc/felt/copyright usr/share/licenses/felt/
+rm -r usr/share/lintian usr/share/doc/felt/changelog.gz
 mv usr/share/zsh/vendor-completions usr/share/zsh/site-functions
 {
     # Only Felt's own folders belong to the package.

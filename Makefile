@@ -26,7 +26,7 @@ STATIC = $(CURDIR)/.build/static
 RELEASE = .build/release
 PROGRAMS = $(addprefix $(RELEASE)/,feltd leasectl felt-web)
 
-include $(addprefix Make/,dependencies.mk tests.mk proofs.mk checks.mk benchmarks.mk packages.mk)
+include $(addprefix Make/,system.mk dependencies.mk tests.mk proofs.mk checks.mk benchmarks.mk packages.mk)
 
 help:
 	@awk -F ':.* ## ' '/^[a-z-]+:.* ## / { printf "make %-17s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
@@ -50,14 +50,12 @@ test-all: may-create-namespaces test-deps build build-tests ## the unit and inte
 	$(call TESTS,unit-test integration-test $(REST))
 
 # Builds only what it shows. `make test` reuses all of it.
-DEMO = .build
 demo: may-create-namespaces deps ## three machines in network namespaces
 	@echo "Building feltd and leasectl. On two cores this takes about nine minutes."
-	@FELT_BUILD=demo $(SWIFT_DEBUG) --scratch-path $(DEMO)
-	Integration/demo.py $(DEMO)/debug
+	@FELT_BUILD=demo $(SWIFT_DEBUG)
+	Integration/demo.py .build/debug
 
-release: programs deb-deps rpm-deps ## a Debian package, an rpm, an archive and their checksums, in .build/files
-	Packaging/scripts/check-libraries.sh $(PROGRAMS)
+release: release-deps programs ## a Debian package, an rpm, an archive and their checksums, in .build/files
 	Packaging/scripts/release.sh $(RELEASE) .build/files
 
 DESTDIR =

@@ -5,7 +5,7 @@
 SOURCES = Sources Tests Integration Benchmarks Fuzz Package.swift
 
 LINTERS = ruff==0.17.8 mypy==2.5.0
-lint-deps:
+lint-deps: has-apt
 	@$(call APT_INSTALL,shellcheck python3-venv)
 	@[ -x .build/linters/bin/pip ] || python3 -m venv .build/linters
 	@.build/linters/bin/pip install --quiet --disable-pip-version-check $(LINTERS)
@@ -25,8 +25,9 @@ lint-scripts: lint-deps
 	.ci/lint-scripts
 
 # The full Foundation would add 44 MB of ICU to small machines. felt-web is larger because of its HTTP server.
+# Releases are built on Debian 12, so there a symbol that would stop the release workflow fails now.
 size: build
-	Packaging/scripts/check-libraries.sh $(PROGRAMS)
+	! grep -qsx VERSION_CODENAME=bookworm /etc/os-release || Packaging/scripts/check-libraries.sh $(PROGRAMS)
 	@for limit in feltd:30000000 leasectl:28000000 felt-web:34000000; do \
 	    program=$${limit%:*}; limit=$${limit#*:}; \
 	    strip -o $(RELEASE)/$$program.stripped $(RELEASE)/$$program; \

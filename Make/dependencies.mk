@@ -1,11 +1,13 @@
 # Installs what the build and the tests need.
 
-.PHONY: may-create-namespaces deps lab-deps test-deps ci-deps
+.PHONY: deps lab-deps test-deps ci-deps
 
 PACKAGES = libmnl-dev libsqlite3-dev pkg-config iproute2 iputils-ping nftables sqlite3 util-linux coreutils gcc python3 \
-    dnsmasq-base socat
+    dnsmasq-base socat procps git $(GOLD)
+# Swift links with gold. Since Debian 13, that is a package of its own.
+GOLD = $(if $(shell command -v ld.gold 2>/dev/null),,binutils-gold)
 # Tools that the tests of `make test-main` run. None of them has a service.
-LAB_PACKAGES = curl ethtool procps strace iptables conntrack musl-tools man-db mandoc
+LAB_PACKAGES = curl ethtool strace iptables conntrack musl-tools man-db mandoc
 # The container runtimes whose setup is documented, and the firewalls that affect them.
 CONTAINER_PACKAGES = containernetworking-plugins podman netavark runc docker.io systemd-container busybox-static \
     aardvark-dns lxd lxd-client ufw firewalld dbus
@@ -13,20 +15,13 @@ CONTAINER_PACKAGES = containernetworking-plugins podman netavark runc docker.io 
 TEST_PACKAGES = $(PACKAGES) $(LAB_PACKAGES) $(CONTAINER_PACKAGES) chromium fonts-dejavu-core prometheus systemd \
     wireguard-tools kmod
 
-# $(call APT_INSTALL,PACKAGES) runs apt-get if a package is missing. `dpkg -s` would also accept removed packages.
-# RUNLEVEL=1 prevents the packages from starting their services.
-APT_INSTALL = if dpkg-query -W -f='$${db:Status-Status}\n' $(1) 2>&1 | grep -qvx installed; then \
-    echo "Installing Debian packages: $(strip $(1))" && apt-get update -qq && \
-    RUNLEVEL=1 DEBIAN_FRONTEND=noninteractive apt-get install -y -qq --no-install-recommends $(1); fi
+# $(call APT_INSTALL,PACKAGES) runs apt-get if a package is missing.
+APT_INSTALL = Make/install-packages.sh $(1)
 
-# Comes before a build of many minutes. Writing a network's setting needs CAP_NET_ADMIN and a writable /proc/sys.
-may-create-namespaces:
-	$(if $(filter 0,$(shell id -u)),,$(error `make $(MAKECMDGOALS)` creates network namespaces: run it as root))
-	$(if $(shell unshare --net --mount sh -c 'echo 1 >/proc/sys/net/ipv4/ip_forward && echo yes' 2>/dev/null),, \
-	    $(error root may not set up network namespaces here: start the container with --privileged, or use a virtual machine))
-
-deps:
+deps: may-build
 	@$(call APT_INSTALL,$(PACKAGES))
+	@pkg-config --atleast-version=3.37 sqlite3 || \
+	    { echo "SQLite is older than 3.37: build on Debian 12 or Ubuntu 22.04, or later" >&2; exit 1; }
 	@libraries=$$(pkg-config --variable=libdir sqlite3) && mkdir -p $(STATIC) && \
 	    if [ -e $$libraries/libsqlite3.a ]; then ln -sf $$libraries/libsqlite3.a $(STATIC); fi
 	@for name in sqlite3 libmnl; do \
@@ -38,11 +33,11 @@ lab-deps: deps
 	@$(call APT_INSTALL,$(LAB_PACKAGES))
 	@[ -e /etc/machine-id ] || tr -d - </proc/sys/kernel/random/uuid >/etc/machine-id
 
-test-deps:
+test-deps: may-build
 	@$(call APT_INSTALL,$(TEST_PACKAGES))
 	@[ -d .build/resolved/usr ] || .ci/unpack-resolved .build/resolved
 	@[ -x .build/docker/bin/docker-compose ] || Integration/Containers/unpack-debian trixie .build/docker docker
 
 # Everything that .ci/run installs, so that its steps can run side by side.
-ci-deps: deps test-deps chaos-deps lint-deps busy-machine-deps
+ci-deps: deps test-deps release-deps chaos-deps lint-deps busy-machine-deps
 	[ "$$(uname -m)" != x86_64 ] || .ci/kernel/build

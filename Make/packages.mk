@@ -1,31 +1,47 @@
 # The packages, and their tests.
 
-.PHONY: deb-deps rpm-deps machine-deps deb test-deb test-debian-13 sbom rehearsal-deps rehearse-release \
-    rehearse-install-line rehearse-arm64 image-deps image test-image test-kubernetes
+.PHONY: deb-deps rpm-deps release-deps check-libraries machine-deps deb test-deb test-debian-13 sbom rehearsal-deps \
+    rehearse-release rehearse-install-line rehearse-arm64 image-deps image test-image test-kubernetes \
+    systems-test licences-test
 
 DEB_OUTPUT = .build/deb
 
-deb-deps:
+deb-deps: may-build
 	@command -v dpkg-shlibdeps >/dev/null || $(call APT_INSTALL,dpkg-dev)
 
-rpm-deps:
+rpm-deps: may-build
 	@command -v rpmbuild >/dev/null || $(call APT_INSTALL,rpm)
+
+# In one call, so that a user without root gets one command.
+release-deps: may-build
+	@$(call APT_INSTALL,$(PACKAGES) dpkg-dev rpm)
+
+# Published programs must start on the oldest supported system. A local build may need its own system's libraries.
+check-libraries: programs
+	Packaging/scripts/check-libraries.sh $(PROGRAMS)
 
 # For Debian machines under systemd, and the package that they install.
 machine-deps: deb-deps
 	@$(call APT_INSTALL,debootstrap systemd-container procps)
 
-deb: programs deb-deps
+deb: deb-deps programs
 	Packaging/scripts/deb.sh $(RELEASE) $(DEB_OUTPUT)
 
 # Installs, runs, upgrades, removes and purges the package in a separate Debian root, and sets up two machines with it.
 # Then tests the units' sandbox, their order at boot, that they hold up no boot, and the rpm.
-test-deb: programs machine-deps rpm-deps
+test-deb: is-root machine-deps rpm-deps programs
 	Packaging/scripts/test-deb.sh $(RELEASE)
 	Packaging/scripts/deb.sh $(RELEASE) $(DEB_OUTPUT)
 	for part in up changes service boot names wait many alert rpm; do \
 	    Packaging/scripts/test-$$part.sh $(DEB_OUTPUT)/felt_"$$($(RELEASE)/leasectl --version)"_*.deb || exit; \
 	done
+
+systems-test: is-root debug-feltd debug-leasectl
+	.ci/unpack-old-system .build/old-system
+	Packaging/scripts/test-systems.sh .build/old-system
+
+licences-test: is-root release-deps build
+	Packaging/scripts/test-licences.sh $(RELEASE)
 
 # Installs, joins, upgrades from the last release and reboots on Debian 13, with its Docker, nft and systemd. Then
 # follows the README and the Compose recipe on machines like its cloud image.
@@ -39,10 +55,10 @@ test-debian-13: deb machine-deps $(FORMER_DEB)
 	$(MAKE) --directory .build/former/$* deb
 	cp .build/former/$*/.build/deb/felt_*.deb $@
 
-image-deps:
+image-deps: is-root
 	@$(call APT_INSTALL,podman debootstrap)
 
-image: deb image-deps ## the container image, compose.yaml and kube-felt.yaml, in .build/image
+image: image-deps deb ## the container image, compose.yaml and kube-felt.yaml, in .build/image
 	Packaging/scripts/image.sh $(DEB_OUTPUT)/felt_"$$($(RELEASE)/leasectl --version)"_*.deb .build/image
 
 # Follows the guide's page for the image on Debian 13 machines with Docker. Crossing NAT needs the test kernel's WireGuard.
@@ -63,7 +79,7 @@ sbom: build
 	Packaging/scripts/sbom.py "$$(Packaging/scripts/version.sh)" $(PROGRAMS) >.build/felt.cdx.json
 	@echo .build/felt.cdx.json
 
-rehearsal-deps:
+rehearsal-deps: is-root
 	@$(call APT_INSTALL,podman catatonit debootstrap python3-yaml)
 
 # These build the last commit in a new Debian root. REHEARSAL=--warm keeps what the last one has compiled.

@@ -151,9 +151,9 @@ soak: chaos-deps build
 	/usr/bin/python3 Integration/Chaos/soak.py --feltd $(RELEASE)/feltd --leasectl $(RELEASE)/leasectl \
 	    --minutes $(MINUTES) --nodes $(NODES)
 
-cold-demo:
-	rm -rf .build/cold-demo
-	$(MAKE) demo DEMO=.build/cold-demo
+# Runs the README's two commands on the last commit, in a root that has only what Swift's image has.
+cold-demo: rehearsal-deps
+	Packaging/rehearsal/rehearse.py readme $(REHEARSAL)
 
 # The last step of `make test`, for a tree in which all tests are built.
 debug-demo: debug-feltd debug-leasectl

@@ -28,6 +28,7 @@ jobs:
       - run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
       - run: .ci/kernel/load-modules
       - run: make release
+      - run: make check-libraries
       # podman's storage does not work on the job's overlay file system.
       - run: TMPDIR="$RUNNER_TEMP" make test-deb
       - uses: actions/upload-artifact@v4

@@ -1,8 +1,9 @@
 #!/usr/bin/python3
-"""Rehearses a release of the last commit in a container that is made from Debian 12 and this machine's Swift.
+"""Rehearses a build of the last commit in a container that is made from Debian 12 and this machine's Swift.
 
   workflow       runs the job `build` of release.yml as GitHub would for a tag, and lists the files that it would upload
   install-line   runs the line of install.md that builds the packages without installing Swift
+  readme         runs each of the README's first commands with its line for people without Swift, in a new container
 
 Needs root, podman, debootstrap and PyYAML. To fetch packages, the container uses this machine's network, and the
 mirrors in its settings for git.
@@ -140,21 +141,40 @@ def rehearse_workflow(job: dict[str, Any], work: Path, clone: Path) -> list[Path
     return uploads
 
 
-def rehearse_install_line(clone: Path) -> list[Path]:
-    page = (TREE / "Documentation/guide/install.md").read_text()
-    line = re.findall(r"(?ms)^```sh\n(podman run .*?)\n```", page)[0]
+def read_block(page: str, start: str) -> str:
+    """Returns the first block of commands on the page that begins with these words."""
+    block: str = re.findall(rf"(?ms)^```sh\n({start}.*?)\n```", (TREE / page).read_text())[0]
+    return block
+
+
+def run_line(line: str, clone: Path) -> None:
+    """Runs a line of the manual in a clone that belongs to a user."""
     clone.mkdir(parents=True, exist_ok=True)
     os.chown(clone, RUNNER, RUNNER)
     check_out(clone)
-    shutil.rmtree(clone / ".build/files", ignore_errors=True)
+    start = time.monotonic()
     print(f"== {line}", flush=True)
     run("sh", "-ec", line, cwd=clone)
+    print(f"== took {time.monotonic() - start:.0f} s", flush=True)
+
+
+def rehearse_install_line(clone: Path) -> list[Path]:
+    shutil.rmtree(clone / ".build/files", ignore_errors=True)
+    run_line(read_block("Documentation/guide/install.md", "podman run "), clone)
     return sorted((clone / ".build/files").glob("*"))
+
+
+def rehearse_readme(clone: Path) -> None:
+    line = "podman" + read_block("README.md", "docker run ").removeprefix("docker")
+    if "make demo" not in line:
+        sys.exit("The README's line for Docker no longer runs `make demo`: teach the rehearsal its new form")
+    for command in read_block("README.md", "make demo").splitlines():
+        run_line(line.replace("make demo", command.partition("#")[0].strip()), clone)
 
 
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
-    parser.add_argument("part", choices=["workflow", "install-line"])
+    parser.add_argument("part", choices=["workflow", "install-line", "readme"])
     parser.add_argument("--folder", type=Path, default=TREE / ".build/rehearsal", help="for the image and the clone")
     parser.add_argument("--warm", action="store_true", help="keep what the last rehearsal has compiled")
     options = parser.parse_args()
@@ -168,6 +188,9 @@ def main() -> None:
             run("rm", "-rf", "--one-file-system", work)
         configure_podman(folder)
         provide_image(folder, job["container"]["image"])
+        if options.part == "readme":
+            rehearse_readme(clone)
+            return
         files = rehearse_workflow(job, work, clone) if options.part == "workflow" else rehearse_install_line(clone)
     except subprocess.CalledProcessError as error:
         sys.exit(f"Failed with status {error.returncode}: {shlex.join(map(str, error.cmd))}")

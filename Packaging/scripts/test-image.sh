@@ -255,6 +255,7 @@ part_create() {
     boot 2
     install_image
     on 1 'grep PRETTY_NAME /etc/os-release; docker --version; docker compose version; iptables --version'
+    nas 'docker exec felt grep -q "The BoringSSL Authors" /usr/share/doc/felt/copyright'
     expect_no_cluster
     follow create
     start_package --join "$(grep -o 'felt1-.*' "$work/output" | tail -n 1)"

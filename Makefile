@@ -49,7 +49,7 @@ test: may-create-namespaces unit-test ## unit tests, simulations, and the demo a
 test-all: may-create-namespaces test-deps build build-tests ## the unit and integration tests; installs runtimes, firewalls and a browser
 	$(call TESTS,unit-test integration-test $(REST))
 
-# Builds only what it shows. `make test` reuses all of it.
+# Builds only what it shows. `make test` reuses most of it.
 demo: may-create-namespaces deps ## three machines in network namespaces
 	@echo "Building feltd and leasectl. On two cores this takes about nine minutes."
 	@FELT_BUILD=demo $(SWIFT_DEBUG)

@@ -15,8 +15,8 @@ let hummingbird = Target.Dependency.product(name: "Hummingbird", package: "hummi
 let logging = Target.Dependency.product(name: "Logging", package: "swift-log")
 
 /// The values of FELT_BUILD, by which a make target builds only what it runs. Each keeps these programs, perhaps the unit
-/// tests, and what they depend on. No flag changes, so the builds share their products. With `--product`, the programs
-/// would wait for each other.
+/// tests, and what they depend on. The builds share their products. With `--product`, the programs would wait for each
+/// other.
 let partialBuilds: [String: (programs: [String], hasUnitTests: Bool)] = [
     "demo": (["feltd", "leasectl"], false),
     "programs": (["feltd", "leasectl", "felt-web"], false),
@@ -270,10 +270,13 @@ if let partialBuild {
     package.targets.removeAll { !kept.contains($0.name) }
 }
 
+// Without optimisation the tests would need ten times as long for the clusters that they simulate. The demo saves that
+// work. A later `make test` compiles these modules again, but none that import them; whole-module mode would end that.
+let isDemo = Context.environment["FELT_BUILD"] == "demo"
+let optimised = isDemo ? [] : ["Addressing", "LeaseLedger", "Paths", "Gossip", "Simulation"]
+
 for target in package.targets where target.type != .system && target.name != "CLinux" {
     target.swiftSettings = settingsOfAll
-    // Without optimisation the tests would need ten times as long for the clusters that they simulate.
-    let optimised = ["Addressing", "LeaseLedger", "Access", "Paths", "Gossip", "Names", "Simulation"]
     if optimised.contains(target.name) {
         target.swiftSettings?.append(.unsafeFlags(["-O"], .when(configuration: .debug)))
     }

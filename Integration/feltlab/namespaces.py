@@ -8,15 +8,17 @@ import signal
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 from pathlib import Path
-from typing import IO, TypeVar
+from typing import IO, TYPE_CHECKING
 
 from feltlab.commands import run, try_run
+
+# Ubuntu 22.04 has Python 3.10, which lacks it.
+if TYPE_CHECKING:
+    from typing import Self
 
 PREFIX = "feltlab"
 CLONE_NEWNET = 0x40000000
 NUMBERS = itertools.count()
-# Ubuntu 22.04 has Python 3.10, which lacks typing.Self.
-Lab = TypeVar("Lab", bound="Namespaces")
 
 libc = ctypes.CDLL(None, use_errno=True)
 
@@ -29,7 +31,7 @@ class Namespaces:
         self.prefix = f"{PREFIX}{os.getpid()}-{next(NUMBERS)}-"
         self.made: list[str] = []
 
-    def __enter__(self: Lab) -> Lab:
+    def __enter__(self) -> "Self":
         return self
 
     def __exit__(self, *_: object) -> None:

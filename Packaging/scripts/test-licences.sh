@@ -39,6 +39,7 @@ tar -xzOf "$work"/files/*.tar.gz usr/share/doc/felt/requirements | grep -F 'libc
 
 echo "== a dependency without a licence stops the package"
 touch "$work/empty"
+# shellcheck disable=SC2016  # The inner shell expands these.
 if unshare --mount sh -c 'mount --bind "$1" "$2" && shift 2 && exec "$@"' sh \
     "$work/empty" "$checkouts/swift-log/LICENSE.txt" Packaging/scripts/deb.sh "$binaries" "$work/bare" 2>"$work/error"; then
     fail "swift-log has no licence, and is packaged"

@@ -2,7 +2,7 @@
 """Prints the licences and notices of all code in the programs: licences.py BINARIES
 
 BINARIES is the folder in which SwiftPM has built them. Its lists of objects and of their sources show which files of
-which packages went into the programs. A package or a toolchain without a licence stops the run.
+which packages went into the programs. A package without a licence stops the run.
 """
 
 import json
@@ -18,8 +18,6 @@ NOTICE_FILE = re.compile(r"notices?([-.].*)?", re.IGNORECASE)
 COMMENT = re.compile(r"^[ \t]*/\*.*?\*/|(?:^[ \t]*//[^\n]*\n)+", re.MULTILINE | re.DOTALL)
 WORD_OF_MAKE = re.compile(r"(?:\\.|[^\s\\])+")
 COPYRIGHT_LINE = re.compile(r"^\W*(Copyright\b.*)", re.MULTILINE)
-# In a toolchain from swift.org, and in Debian's.
-TOOLCHAIN_LICENCES = ["share/swift/LICENSE.txt", "share/doc/swiftlang/copyright"]
 INTRODUCTION = """\
 Felt's own code is under the Apache License, Version 2.0. Its programs also
 contain the code of the other projects in this file, which has their licences
@@ -45,12 +43,13 @@ def read(path: Path) -> str:
     return path.read_text(encoding="utf-8", errors="replace").strip("\n")
 
 
-def linked_modules(binaries: Path) -> set[str]:
-    modules: set[str] = set()
+def linked_modules(binaries: Path) -> set[Path]:
+    """Their folders as SwiftPM has named them. That may have been through a link, or in a container."""
+    modules: set[Path] = set()
     for program in PROGRAMS:
         objects = binaries / f"{program}.product/Objects.LinkFileList"
         if objects.exists():
-            modules.update(re.findall(rf"/{re.escape(binaries.name)}/([^/\n]+)\.build/", read(objects)))
+            modules.update(map(Path, re.findall(rf"/.*/{re.escape(binaries.name)}/[^/\n]+\.build(?=/)", read(objects))))
         elif (binaries / program).exists():
             sys.exit(f"{objects} is missing: package the folder in which the programs were built, such as .build/release")
     if not modules:
@@ -58,15 +57,18 @@ def linked_modules(binaries: Path) -> set[str]:
     return modules
 
 
-def compiled_files(binaries: Path) -> set[str]:
-    """The sources, headers and imports of the linked modules, from the compilers' dependency files."""
-    files: set[str] = set()
+def compiled_files(binaries: Path) -> set[Path]:
+    """The sources and headers of the linked modules, below the folder of the checkouts."""
+    files: set[Path] = set()
     for module in linked_modules(binaries):
-        lists = list((binaries / f"{module}.build").rglob("*.d"))
+        checkouts = f"{module.parents[2]}/checkouts/"
+        lists = list((binaries / module.name).rglob("*.d"))
         if not lists:
-            sys.exit(f"{binaries} does not list the sources of {module}: run `make clean`, and build again")
-        for path in lists:
-            files.update(re.sub(r"\\(.)", r"\1", word) for word in WORD_OF_MAKE.findall(read(path)))
+            sys.exit(f"{binaries} does not list the sources of {module.stem}: run `make clean`, and build again")
+        words = {word.replace("\\", "") for path in lists for word in set(WORD_OF_MAKE.findall(read(path)))}
+        files.update(Path(word.removeprefix(checkouts)) for word in words if word.startswith(checkouts))
+    if not files:
+        sys.exit(f"no module in {binaries} comes from a checkout, so their licences are unknown")
     return files
 
 
@@ -85,7 +87,7 @@ def notices_in_sources(checkout: Path, sources: list[Path]) -> list[Notice]:
             if "Apache" in comment:
                 for line in COPYRIGHT_LINE.findall(comment):
                     owners.setdefault("/".join(path.parts[:2]), set()).add(line.strip())
-            elif "copyright" in comment.lower():
+            elif "copyright" in comment.lower() or "LICENSE:" in comment:
                 terms.setdefault(comment.strip("\n"), path)
     notices = [Notice(f"{folder}, under Apache-2.0", "\n".join(sorted(lines))) for folder, lines in owners.items()]
     return notices + [Notice(str(path), text) for text, path in terms.items()]
@@ -102,41 +104,31 @@ def describe_package(checkout: Path, name: str, sources: list[Path]) -> Componen
     return Component(name, notices + notices_in_sources(checkout, sources))
 
 
-def describe_packages(scratch: Path, files: set[str]) -> list[Component]:
+def describe_packages(scratch: Path, files: set[Path]) -> list[Component]:
     state = json.loads(read(scratch / "workspace-state.json"))
     resolved = {package["subpath"]: package for package in state["object"]["dependencies"]}
-    sources: dict[str, list[Path]] = {}
-    for file in sorted(files):
-        # The programs may have been built under another path, as in a container.
-        _, separator, path = file.rpartition(f"/{scratch.name}/checkouts/")
-        if separator:
-            sources.setdefault(path.split("/")[0], []).append(scratch / "checkouts" / path)
-    if not sources:
-        sys.exit(f"no linked module comes from {scratch}/checkouts: run `make clean`, and build again")
     components = []
-    for folder, paths in sources.items():
-        if folder not in resolved or not all(path.exists() for path in paths):
-            sys.exit(f"{scratch}/checkouts/{folder} lacks the sources of the programs: run `make programs` first")
+    for folder in sorted({file.parts[0] for file in files}):
+        checkout = scratch / "checkouts" / folder
+        sources = sorted(checkout.parent / file for file in files if file.parts[0] == folder)
+        if folder not in resolved or not all(source.exists() for source in sources):
+            sys.exit(f"{checkout} lacks the sources of the programs: run `make programs` first")
         package = resolved[folder]
         name = f"{folder} {package['state']['checkoutState']['version']} ({package['packageRef']['location']})"
-        components.append(describe_package(scratch / "checkouts" / folder, name, paths))
+        components.append(describe_package(checkout, name, sources))
     return components
 
 
-def describe_runtime(files: set[str]) -> Component:
-    """The toolchain is the one whose standard library the modules have imported."""
-    library = Path(min(file for file in files if "/Swift.swiftmodule/" in file)).resolve()
-    for folder in library.parents:
-        for name in TOOLCHAIN_LICENCES:
-            if (folder / name).is_file():
-                return Component(
-                    "The Swift runtime: the standard library, Dispatch and Foundation (https://swift.org)",
-                    [
-                        Notice("The toolchain's licence", read(folder / name)),
-                        Notice("Foundation's UUID functions", read(TREE / "Packaging/licences/foundation-uuid.txt")),
-                    ],
-                )
-    sys.exit(f"the Swift toolchain of {library} has no {TOOLCHAIN_LICENCES[0]}: reinstall it from swift.org")
+def describe_runtime(scratch: Path) -> Component:
+    """Not every toolchain has its licence as a file. swift-argument-parser has the same, as a part of Swift's project."""
+    return Component(
+        "The Swift runtime: the standard library, Dispatch and Foundation (https://swift.org)",
+        [
+            Notice("Copyright", read(TREE / "Packaging/licences/swift-runtime.txt")),
+            Notice("LICENSE.txt", read(scratch / "checkouts/swift-argument-parser/LICENSE.txt")),
+            Notice("Foundation's UUID functions", read(TREE / "Packaging/licences/foundation-uuid.txt")),
+        ],
+    )
 
 
 def format_components(components: list[Component]) -> str:
@@ -157,12 +149,12 @@ def main() -> None:
     if len(sys.argv) != 2:
         sys.exit(__doc__)
     binaries = Path(sys.argv[1]).resolve()
-    files = compiled_files(binaries)
+    files, scratch = compiled_files(binaries), binaries.parents[1]
     own = [Notice("Copyright", "Copyright 2026 The Felt developers"), Notice("LICENSE", read(TREE / "LICENSE"))]
     components = [
         Component("Felt", own),
-        *describe_packages(binaries.parents[1], files),
-        describe_runtime(files),
+        *describe_packages(scratch, files),
+        describe_runtime(scratch),
         Component("SQLite (https://sqlite.org)", [Notice("Public domain", SQLITE)]),
     ]
     sys.stdout.buffer.write(format_components(components).encode())

@@ -37,6 +37,12 @@ rpm2archive - <"${rpms[0]}" | tar -xzO ./usr/share/licenses/felt/copyright | cmp
 tar -xzOf "$work"/files/*.tar.gz usr/share/doc/felt/copyright | cmp - "$notices"
 tar -xzOf "$work"/files/*.tar.gz usr/share/doc/felt/requirements | grep -F 'libc6 (>= 2.'
 
+echo "== the build folder may be reached by another path than the one that it was built under"
+mkdir "$work/disk"
+# shellcheck disable=SC2016  # The inner shell expands these.
+unshare --mount sh -c 'mount --bind "$1" "$2" && Packaging/scripts/licences.py "$2/$3"' sh \
+    "$checkouts/.." "$work/disk" "$(realpath --relative-to "$checkouts/.." "$binaries")" | cmp - "$notices"
+
 echo "== a dependency without a licence stops the package"
 touch "$work/empty"
 # shellcheck disable=SC2016  # The inner shell expands these.

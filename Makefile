@@ -59,7 +59,7 @@ release: release-deps programs ## a Debian package, an rpm, an archive and their
 	Packaging/scripts/release.sh $(RELEASE) .build/files
 
 DESTDIR =
-install: programs ## installs the programs, units and manual pages below DESTDIR
+install: $(if $(DESTDIR),,is-root) programs ## installs the programs, units and manual pages below DESTDIR
 	Packaging/scripts/install.sh $(RELEASE) "$(DESTDIR)"
 
 clean: ## removes .build

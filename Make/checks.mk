@@ -17,7 +17,7 @@ lint-warnings: SCRATCH = .build/lint
 lint-warnings: deps
 	FELT_WARNINGS_ARE_ERRORS=1 $(SWIFT_DEBUG) --build-tests --scratch-path $(SCRATCH)
 
-lint-swift:
+lint-swift: has-swift
 	swift format lint --strict --recursive $(SOURCES)
 	.ci/lint-assignments $(SOURCES)
 

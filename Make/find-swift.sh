@@ -18,9 +18,11 @@ if is_enough "$version"; then
 fi
 
 # sudo replaces PATH and HOME, and swiftly needs both. So ask the user's login shell where the toolchain itself is.
+# That shell may not read the file in which the user has added swiftly's folder.
 if [ -n "${SUDO_USER:-}" ] && [ "$(id -u)" = 0 ]; then
-    target=$(PATH=$PATH:/usr/sbin timeout 30 runuser --login "$SUDO_USER" --command 'swift -print-target-info' \
-        </dev/null 2>/dev/null)
+    # shellcheck disable=SC2016  # The user's shell expands these.
+    question='env "PATH=$HOME/.local/share/swiftly/bin:$PATH" swift -print-target-info'
+    target=$(PATH=$PATH:/usr/sbin timeout 30 runuser --login "$SUDO_USER" --command "$question" </dev/null 2>/dev/null)
     users_version=$(echo "$target" | read_version)
     folder=$(echo "$target" | sed -n 's|.*"runtimeResourcePath": "\(.*\)/lib/swift".*|\1/bin|p')
     if is_enough "$users_version" && [ -x "$folder/swift" ]; then

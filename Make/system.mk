@@ -2,7 +2,7 @@
 
 .PHONY: may-build has-apt has-swift is-root may-create-namespaces
 
-MIN_SWIFT = 6.3
+MIN_SWIFT ?= 6.3
 FOUND_SWIFT := $(shell Make/find-swift.sh $(MIN_SWIFT))
 ifeq ($(firstword $(FOUND_SWIFT)),ready)
 export PATH := $(addsuffix :,$(word 2,$(FOUND_SWIFT)))$(PATH)
@@ -18,9 +18,11 @@ IN_CONTAINER = $(ENGINE) run $(if $(WANTS_PROGRAMS),--security-opt label=disable
     -v "$$PWD:$$PWD" -w "$$PWD" docker.io/library/swift:6.3.1-bookworm sh -c 'apt-get update && \
     apt-get install -y make && git config --global safe.directory "$$PWD" && \
     make $(if $(WANTS_PROGRAMS),release,$(MAKECMDGOALS))'
-WITH_SUDO = sudo env "PATH=$$PATH" make $(MAKECMDGOALS)
+WITH_SUDO = $(strip sudo env "PATH=$$PATH" make $(MAKECMDGOALS) $(MAKEOVERRIDES))
 
-may-build: has-apt has-swift
+# A script may install the packages before Swift.
+may-build: has-apt $(if $(filter-out %deps,$(MAKECMDGOALS)),has-swift)
+	$(if $(shell [ -w .build -o ! -e .build ] || echo no),$(error .build belongs to another user: run `$(WITH_SUDO)`))
 
 has-apt:
 	$(if $(shell command -v apt-get >/dev/null && command -v dpkg-query),, \

@@ -63,11 +63,15 @@ expect_refusal "--privileged .*make test'" no-apt make test
 expect_refusal "--security-opt label=disable .*make release'" no-apt make install
 run_make later-swift make may-build >/dev/null
 run_make no-swift make help >/dev/null
+run_make no-swift make --dry-run deps >/dev/null
 
 as_user=(setpriv --reuid 1001 --regid 1001 --clear-groups)
-expect_refusal 'sudo env "PATH=\$PATH" make demo' later-swift "${as_user[@]}" make demo
+expect_refusal 'sudo env "PATH=\$PATH" make test ONLY=Paths`' later-swift "${as_user[@]}" make test ONLY=Paths
+expect_refusal 'needs root' later-swift "${as_user[@]}" make install
 script "$work/later-swift/dpkg-query" <<<'echo not-installed'
 expect_refusal 'sudo apt-get install .*libmnl-dev.* rpm' later-swift "${as_user[@]}" make release
+mkdir "$work/clone/.build"
+expect_refusal 'belongs to another user' later-swift "${as_user[@]}" make release
 
 echo "== under sudo, make finds swiftly's toolchain, and the programs in /usr/sbin"
 home=$work/home
@@ -86,6 +90,10 @@ probe='probe: may-create-namespaces; Packaging/scripts/precompile-headers.sh deb
 for path in no-swift old-swift "home/bin:$work/no-swift"; do
     output=$(run_make "$path" SUDO_USER=builder make --eval "$probe" probe) || fail "with $path: $output"
 done
+# The profile need not name swiftly's usual folder.
+mkdir -p "$home/.local/share/swiftly"
+mv "$home/bin" "$home/.local/share/swiftly/"
+output=$(run_make no-swift SUDO_USER=builder make --eval "$probe" probe) || fail "without a profile: $output"
 umount /etc/passwd
 
 echo "== the netlink code compiles with the headers of Linux 5.10"

@@ -2,13 +2,6 @@ internal import Addressing
 import Testing
 
 extension Node {
-    /// Makes eth0 a port of a bridge, which takes over its address, as on a hypervisor.
-    fileprivate func bridgeUplink() throws {
-        try namespace.ip(
-            "addr flush dev eth0", "link add br0 address 02:00:00:00:50:01 type bridge", "link set eth0 master br0",
-            "link set br0 up", "addr add \(address)/24 dev br0", "route add default via 192.168.50.254")
-    }
-
     /// Connects a virtual machine to one of this machine's bridges, whose packets then pass the firewall.
     fileprivate func attach(_ guest: NetworkNamespace, to bridge: String, address: String) throws {
         for tables in ["iptables", "ip6tables"] { try namespace.set("net/bridge/bridge-nf-call-\(tables)", to: "1") }

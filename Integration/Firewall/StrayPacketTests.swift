@@ -4,6 +4,39 @@ import Testing
 extension Integration {
     /// Packets for a machine that has no bridge for its containers yet.
     @Suite(.serialized) struct StrayPacketTests {
+        @Test(arguments: [nil, NFTFault.lacksPairs])
+        func `the machine's own multicast on a tunnel is dropped, and not blamed on members`(fault: NFTFault?)
+            async throws
+        {
+            let lab = try Lab(nodes: 1)
+            let node = lab.nodes[0]
+            try node.giveNFT(fault)
+            try await lab.joinByToken(.vxlan, flags: ["--ipv6"])
+            // As systemd-resolved does for LLMNR. The kernel hands each datagram back to the sender's own group.
+            let llmnr = """
+                import select, socket, struct
+                index = socket.if_nametoindex("flannel.1")
+                v4, v6 = (socket.socket(family, socket.SOCK_DGRAM) for family in (socket.AF_INET, socket.AF_INET6))
+                group = struct.pack("4s4xi", socket.inet_aton("224.0.0.252"), index)
+                for option in (socket.IP_ADD_MEMBERSHIP, socket.IP_MULTICAST_IF):
+                    v4.setsockopt(socket.IPPROTO_IP, option, group)
+                group = struct.pack("16si", socket.inet_pton(socket.AF_INET6, "ff02::1:3"), index)
+                v6.setsockopt(socket.IPPROTO_IPV6, socket.IPV6_JOIN_GROUP, group)
+                v4.bind(("", 5355))
+                v6.bind(("", 5356))
+                v4.sendto(b"query", ("224.0.0.252", 5355))
+                v6.sendto(b"query", ("ff02::1:3", 5356, 0, index))
+                print(sum(len(select.select([each], [], [], 0.5)[0]) for each in (v4, v6)))
+                """
+            #expect(try node.namespace.run("python3", "-c", llmnr).lines == ["0"])
+            let doctor = try node.leasectl.run("doctor").output
+            #expect(!doctor.contains("Dropped"), "\(doctor)")
+
+            try node.stop()
+            try node.namespace.run("nft", "flush ruleset")
+            #expect(try node.namespace.run("python3", "-c", llmnr).lines == ["2"])
+        }
+
         /// A caller that accepts redirects, as it does with --forward-containers, and a container's future address.
         private func makeLab(_ backend: Backend, flags: [String]) async throws -> (Lab, target: String) {
             let lab = try Lab(nodes: 2)

@@ -136,6 +136,8 @@ extension IPFamily {
     /// The name of its tables and of its header in nft. "tables" after it names its iptables.
     var keyword: String { self == .v4 ? "ip" : "ip6" }
 
+    var multicast: String { self == .v4 ? "224.0.0.0/4" : "ff00::/8" }
+
     /// A condition on UDP's header, for a rule that every packet passes. nft would look the protocol up with a call, but
     /// IPv4 has it at a fixed place.
     func quickUDP(_ condition: String) -> String { self == .v4 ? "ip protocol 17 \(condition)" : condition }

@@ -86,6 +86,8 @@ package struct PacketFilter: Hashable, Sendable {
     private var ip: String { network.family.keyword }
     private static let answers = ["ct direction reply accept", "ct state related accept"]
     private static let hasRouteBack = "fib saddr . iif oif exists"
+    /// Counts nothing, because the machine's own multicast on a tunnel, such as LLMNR, returns as if a member had sent it.
+    private var droppingMulticast: String { "\(ip) daddr \(network.family.multicast) drop" }
     private func subnetMask(_ family: IPFamily) -> AnyIPAddress {
         family.mask(family == .v4 ? ipv4SubnetLength : IPv6Pool.subnetLength)
     }
@@ -139,7 +141,7 @@ package struct PacketFilter: Hashable, Sendable {
         if !vouchesForSources, !allAllowed.isEmpty { sources += ([network] + allowed).map(\.description) }
         let forged = own.map { "\(ip) saddr \($0) \(Drop.strangers.verdict)" }
         let rules = forged + sources.map { "\(ip) saddr \($0) goto tunnelled" } + [Drop.strangers.verdict]
-        return [Chain(name: "decapsulated", rules: rules)]
+        return [Chain(name: "decapsulated", rules: [droppingMulticast] + rules)]
     }
 
     /// A packet that is too big for a container behind the machine's address must not lower a member's path MTU to that
@@ -165,8 +167,8 @@ package struct PacketFilter: Hashable, Sendable {
     }
 
     private var tunnelled: Chain {
-        let rules = own.map { "\(ip) daddr \($0.quickMatch()) accept" } + Self.answers + [Drop.misdirected.verdict]
-        return Chain(name: "tunnelled", rules: rules)
+        let accepting = own.map { "\(ip) daddr \($0.quickMatch()) accept" } + Self.answers
+        return Chain(name: "tunnelled", rules: accepting + [droppingMulticast, Drop.misdirected.verdict])
     }
 
     // MARK: Other interfaces

@@ -99,9 +99,7 @@ package struct TrafficRules: Hashable, Sendable {
         guard let ownSubnet else { return publishedSource }
         // IPv6 is masqueraded without being asked for, so it must not lend the machine's address to other networks.
         let senders = network.family == .v6 ? " fib saddr type local" : ""
-        let (peers, multicast) = (
-            isPublic ? "" : " \(ip) daddr \(network)", network.family == .v4 ? "224.0.0.0/4" : "ff00::/8"
-        )
+        let peers = isPublic ? "" : " \(ip) daddr \(network)"
         let sources = Chain(
             name: "sources", hook: "nat hook postrouting priority srcnat - 1",
             rules: ["\(ip) saddr \(ownSubnet)\(peers) \(ip) daddr != \(ownSubnet) snat to \(ip) saddr"])
@@ -112,7 +110,7 @@ package struct TrafficRules: Hashable, Sendable {
                 "\(ip) saddr \(ownSubnet) \(ip) daddr \(network) return",
                 "\(ip) saddr \(network) \(ip) daddr \(ownSubnet) return",
                 "\(ip) saddr != \(network) \(ip) daddr \(ownSubnet) return",
-                "\(ip) saddr \(network) \(ip) daddr != \(multicast) masquerade fully-random",
+                "\(ip) saddr \(network) \(ip) daddr != \(network.family.multicast) masquerade fully-random",
             ] + keepingPortsTowardsGuests + [
                 "\(ip) saddr != \(network) \(ip) daddr \(network)\(senders) masquerade fully-random"
             ])

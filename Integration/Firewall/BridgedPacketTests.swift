@@ -1,4 +1,5 @@
 internal import Addressing
+internal import TestNeeds
 import Testing
 
 extension Node {
@@ -90,6 +91,64 @@ extension Integration {
             try await expectCall(from: caller, to: pod, in: lab)
             try await pod.namespace.expectCall(
                 from: caller.namespace.inside([]), at: pod.ipv6, seenAs: caller.ipv6, in: lab)
+        }
+
+        @Test(arguments: Backend.allCases)
+        func `a peer calls a port that is forwarded to a virtual machine behind a second bridge`(backend: Backend)
+            async throws
+        {
+            let lab = try Lab(nodes: 2)
+            let host = lab.nodes[0]
+            try await lab.joinByToken(backend)
+            // As with Proxmox's firewall, a bridge without an address lies between the guest and its own bridge.
+            let guest = Pod(namespace: try lab.addNamespace("vm"), address: "192.168.122.5")
+            try host.namespace.ip(
+                "link add vmbr1 up type bridge", "addr add 192.168.122.1/24 dev vmbr1", "link add fwbr up type bridge",
+                "link add fwln up master fwbr type veth peer name fwpr", "link set fwpr up master vmbr1")
+            try host.attach(guest.namespace, to: "fwbr", address: guest.address)
+            try guest.namespace.ip("route add default via 192.168.122.1")
+            let gateway = "\(try host.subnetEnv().gateway)"
+            try host.namespace.shell("iptables -t nat -A PREROUTING -d \(gateway) -p tcp -j DNAT --to \(guest.address)")
+            let server = try guest.answerCallers(log: "\(lab.folder)/calls")
+            defer { withExtendedLifetime(server) {} }
+            let caller = lab.nodes[1].pods[0]
+            try await caller.namespace.expectAnswer([caller.address], from: gateway, 7_000)
+        }
+
+        @Test func `on an untrusted bridge, a forged answer that NAT would redirect reaches nobody`() async throws {
+            try await expectForgedAnswersStayOut(flags: [])
+        }
+
+        @Test(.needs(.wireGuard)) func `with required encryption, such a forged answer reaches nobody either`()
+            async throws
+        {
+            try await expectForgedAnswersStayOut(flags: ["--require-encryption"])
+        }
+
+        private func expectForgedAnswersStayOut(flags: [String]) async throws {
+            let lab = try Lab(nodes: 1)
+            let host = lab.nodes[0]
+            try host.setBridgeNetfilter(true)
+            let stranger = try host.addBridgeWithCard("vmbr1")
+            try await lab.joinByToken(.auto, flags: flags)
+            let (pod, forged) = (host.pods[0], try lab.freeSubnet().replacing("0/24", with: "2"))
+            let gateway = "\(try host.subnetEnv().gateway)"
+            try stranger.ip("addr add \(forged)/32 dev lo")
+            let boxes = [try await lab.mailbox(in: pod.namespace), try await lab.mailbox(in: host.namespace)]
+            // The container has called the forged address, under each of the machine's own.
+            var letters = [stranger.letter("control", to: host.address)]
+            for (port, address) in [(5_001, gateway), (5_002, pod.address), (5_003, host.address)] {
+                let call = "-s \(pod.address) --sport \(Mailbox.port) -d \(forged) --dport \(port)"
+                try host.namespace.shell("conntrack -I -p udp -t 300 \(call) --src-nat \(address):7002")
+                var answer = stranger.letter(address, to: address, from: "\(forged):\(port)")
+                answer.port = 7_002
+                letters.append(answer)
+            }
+            #expect(try await Mailbox.deliver(letters, to: boxes, awaiting: ["control"]) == ["control"])
+
+            try host.stop()
+            try host.namespace.run("nft", "insert rule ip felt arriving accept")
+            _ = try await Mailbox.deliver(letters, to: boxes, awaiting: Set(letters.map(\.text)))
         }
 
         /// Two machines with auto. The first has a bridged uplink and br_netfilter.

@@ -23,10 +23,11 @@ struct Mailbox {
         var address: String
         /// The address to send from, perhaps with a port.
         var source: String?
+        var port = Mailbox.port
 
         func send() throws {
             let host = address.contains(":") ? "UDP6-SENDTO:[\(address)]" : "UDP4-SENDTO:\(address)"
-            let target = "\(host):\(Mailbox.port)" + (source.map { ",bind=\($0)" } ?? "")
+            let target = "\(host):\(port)" + (source.map { ",bind=\($0)" } ?? "")
             _ = try Command.run(sender + ["sh", "-c", #"echo "$0" | socat -u - "$1""#, text, target])
         }
     }

@@ -50,11 +50,13 @@ struct RuleTranslator {
         Phrase("ct direction reply", [.connection(NFT_CT_DIRECTION), .compare([1])]),
         Phrase("ct state related", [.connection(NFT_CT_STATE)] + hasAny(of: 0x04)),
         Phrase("ct state new", [.connection(NFT_CT_STATE)] + hasAny(of: 0x08)),
+        Phrase("ct state invalid,untracked", [.connection(NFT_CT_STATE)] + hasAny(of: 0x41)),
         Phrase("ct status dnat", [.connection(NFT_CT_STATUS)] + hasAny(of: 0x20)),
         Phrase("ct status snat", [.connection(NFT_CT_STATUS)] + hasAny(of: 0x10)),
         Phrase("ct status confirmed", [.connection(NFT_CT_STATUS)] + hasAny(of: 0x08)),
         Phrase("ct status snat,dnat", [.connection(NFT_CT_STATUS)] + hasAny(of: 0x30)),
         Phrase("ct status & dnat == 0", [.connection(NFT_CT_STATUS)] + hasNone(of: 0x20)),
+        Phrase("ct status & snat == 0", [.connection(NFT_CT_STATUS)] + hasNone(of: 0x10)),
         Phrase("ip protocol 17", transport: IPPROTO_UDP, [.load(.ipv4Protocol), .compare([17])]),
         Phrase("meta iif 0", [.meta(NFT_META_IIF), .compare([0, 0, 0, 0])]),
         // PACKET_OTHERHOST (linux/if_packet.h).

@@ -223,10 +223,17 @@ package struct PacketFilter: Hashable, Sendable {
     /// br_netfilter would then hand it to this machine.
     private var confining: [Chain] {
         let drop = Drop.outsiders.verdict
-        let translated = ["ct direction original ct status dnat \(drop)", "ct direction reply ct status snat \(drop)"]
+        let isForPeer = "\(ip) daddr \(network)" + own.map { " \(ip) daddr != \($0)" }.joined()
+        let untranslated = [
+            "ct state invalid,untracked", "ct direction original ct status & dnat == 0",
+            "ct direction reply ct status & snat == 0",
+            // Only its port changes. A forwarded call that crosses a second bridge, such as Proxmox's fwbr, is tracked
+            // twice, and the kernel gives the second entry another source port.
+            "ct direction reply \(isForPeer)",
+        ]
         return [
-            // The last rule stands in if the kernel refuses the one before.
-            Chain(name: "confine", rules: translated + [BridgedPackets.confinement, drop]),
+            // The last rule also stands in if the kernel refuses the others.
+            Chain(name: "confine", rules: untranslated.map { "\($0) \(BridgedPackets.confinement)" } + [drop]),
             // The first chain that sets a connection's destination decides, and none can have a lower priority.
             Chain(
                 name: Self.untranslatingChain, hook: "nat hook prerouting priority -199",

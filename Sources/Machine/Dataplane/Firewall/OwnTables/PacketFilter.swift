@@ -200,8 +200,8 @@ package struct PacketFilter: Hashable, Sendable {
         direct += interfaces.lateUplinks.map { "iifname \($0.asInterface) \(isForeign)fib daddr type != local accept" }
         for name in interfaces.sideBridges {
             // A container's packet that has left by another card is tracked already. A forged one must not begin a
-            // connection, whose answers would pass.
-            direct += own.map { "iifname \(name.asInterface) \(ip) saddr \($0) ct status confirmed goto confine" }
+            // connection, whose answers would pass. `confine` never returns; as a jump, the fallback may leave this out.
+            direct += own.map { "iifname \(name.asInterface) \(ip) saddr \($0) ct status confirmed jump confine" }
         }
         direct += interfaces.uplinks.map { "iifname \($0.asInterface) goto outside" }
         // This machine's containers, of any network.

@@ -141,6 +141,8 @@ struct TrafficTableKeeper {
 
     private mutating func writeFallback(for rules: TrafficRules, as table: String) throws(TableDraft.Failure) {
         let members = members[rules.network.family]
+        /// The rule whose refusal has been put down to its counters, without them.
+        var suspect: TableDraft.Part?
         while true {
             let contents = fallback(for: rules)
             do {
@@ -149,7 +151,11 @@ struct TrafficTableKeeper {
                 }
             } catch {
                 guard var part = error.part else { throw error }
-                if case .rule(let rule) = part, rule.contains("counter name") { part = .counters }
+                if part == suspect { unsupported.remove(.counters) }
+                if case .rule(let rule) = part, rule.contains("counter name") {
+                    suspect = .rule(contents.uncounted(rule))
+                    part = .counters
+                }
                 let isSpared =
                     part == .counters || part.rewritesPackets || error.isUnsupported && contents.canSpare(part)
                 guard isSpared, unsupported.insert(part).inserted else { throw error }
@@ -257,19 +263,27 @@ extension TableContents {
         switch part {
         case .counters: true
         case .chain(let name): chains.contains { $0.name == name && $0.hook?.hasPrefix("nat ") == true }
-        case .rule(let rule): !rule.hasSuffix("drop") && !rule.contains("goto ")
+        case .rule(let rule): !rule.hasSuffix("drop") && (!rule.contains("goto ") || leadsOnlyToCounters(rule))
         }
     }
 
+    private func leadsOnlyToCounters(_ rule: String) -> Bool {
+        chains.contains { rule.hasSuffix("goto \($0.name)") && $0.rules.allSatisfy { $0.hasSuffix("return") } }
+    }
+
+    /// The rule without its counters. A refused rule is known by this text, whether or not counters are left out.
+    fileprivate func uncounted(_ rule: String) -> String {
+        guard rule.contains("counter name") else { return rule }
+        return counters.reduce(rule) { $0.replacing("counter name \"\($1)\" ", with: "") }
+    }
+
     func leavingOut(_ parts: Set<TableDraft.Part>) -> TableContents {
+        guard !parts.isEmpty else { return self }
         var contents = self
         contents.chains.removeAll { parts.contains(.chain($0.name)) }
         for index in contents.chains.indices {
-            contents.chains[index].rules.removeAll { parts.contains(.rule($0)) }
-            guard parts.contains(.counters) else { continue }
-            contents.chains[index].rules = contents.chains[index].rules.map { rule in
-                counters.reduce(rule) { $0.replacing("counter name \"\($1)\" ", with: "") }
-            }
+            let kept = contents.chains[index].rules.filter { !parts.contains(.rule(uncounted($0))) }
+            contents.chains[index].rules = parts.contains(.counters) ? kept.map(uncounted) : kept
         }
         if parts.contains(.counters) { contents.counters = [] }
         return contents

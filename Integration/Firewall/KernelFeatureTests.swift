@@ -1,0 +1,101 @@
+internal import TestNeeds
+import Testing
+
+/// A part of nftables that a kernel can be built without.
+enum KernelFeature: String, CaseIterable {
+    case fib, connectionTracking, counters, counterReferences, nat, masquerading
+    /// A rule is then refused for two reasons.
+    case fibAndCounterReferences
+
+    /// Its expressions and types of chains.
+    fileprivate var names: [String] {
+        switch self {
+        case .fib: ["fib"]
+        case .connectionTracking: ["ct", "notrack"]
+        case .counters: ["counter", "objref"]
+        case .counterReferences: ["objref"]
+        case .nat: ["nat", "masq", "redir"]
+        case .masquerading: ["masq"]
+        case .fibAndCounterReferences: ["fib", "objref"]
+        }
+    }
+
+    fileprivate var allowsMasquerading: Bool { !names.contains("masq") }
+    fileprivate var allowsCounting: Bool { !names.contains("objref") }
+}
+
+extension Integration {
+    @Suite(.serialized, .needs(.noSanitizer)) struct KernelFeatureTests {
+        /// Spoils the names in REFUSED within the requests of feltd and nft, so that the kernel finds no such module.
+        private static let refusal = #"""
+            #define _GNU_SOURCE
+            #include <dlfcn.h>
+            #include <linux/netlink.h>
+            #include <stdio.h>
+            #include <stdlib.h>
+            #include <string.h>
+            #include <sys/socket.h>
+
+            static void spoil(char *bytes, size_t count, const char *attribute, size_t size, size_t place) {
+                for (char *at = bytes; (at = memmem(at, bytes + count - at, attribute, size)); at += size) at[place] = '-';
+            }
+
+            static void refuse(int socket, char *bytes, size_t count) {
+                int protocol;
+                socklen_t size = sizeof protocol;
+                if (getsockopt(socket, SOL_SOCKET, SO_PROTOCOL, &protocol, &size) || protocol != NETLINK_NETFILTER) return;
+                char *names = strdupa(getenv("REFUSED")), *name, attribute[32];
+                while ((name = strsep(&names, " "))) {
+                    // NFTA_EXPR_NAME is 1, and NFTA_CHAIN_TYPE 7.
+                    for (int type = 1; type <= 7; type += 6) {
+                        int length = strlen(name) + 5;
+                        sprintf(attribute, "%c%c%c%c%s", length, 0, type, 0, name);
+                        spoil(bytes, count, attribute, length, 4);
+                    }
+                    // NFTA_OBJ_TYPE with NFT_OBJECT_COUNTER, before NFTA_OBJ_DATA.
+                    if (strcmp(name, "counter") == 0) spoil(bytes, count, "\10\0\3\0\0\0\0\1\4\0\4\200", 12, 7);
+                }
+            }
+
+            ssize_t sendto(int socket, const void *bytes, size_t count, int flags, __CONST_SOCKADDR_ARG to, socklen_t size) {
+                refuse(socket, (char *)bytes, count);
+                return ((typeof(sendto) *)dlsym(RTLD_NEXT, "sendto"))(socket, bytes, count, flags, to, size);
+            }
+
+            ssize_t sendmsg(int socket, const struct msghdr *message, int flags) {
+                for (size_t index = 0; index < message->msg_iovlen; index++)
+                    refuse(socket, message->msg_iov[index].iov_base, message->msg_iov[index].iov_len);
+                return ((typeof(sendmsg) *)dlsym(RTLD_NEXT, "sendmsg"))(socket, message, flags);
+            }
+            """#
+
+        @Test(arguments: [(Backend.vxlan, []), (.hostGateway, []), (.auto, ["--ipv6"])] as [(Backend, [String])])
+        func `strangers stay out and members pass, whichever feature the kernel lacks`(
+            backend: Backend, flags: [String]
+        ) async throws {
+            // A second bridged uplink has rules of its own.
+            let site = try await FilteredSite(backend, flags: flags) { node in
+                _ = try node.addBridgeWithCard("vmbr1")
+                try node.namespace.ip("addr add 203.0.113.1/24 dev vmbr1")
+            }
+            let (node, library) = (site.node, "\(site.lab.folder)/refusal.so")
+            try writeText(Self.refusal, to: "\(library).c")
+            try Command.mustRun(["gcc", "-shared", "-fPIC", "-o", library, "\(library).c"])
+            func ruleset() throws -> String { try node.namespace.run("nft", "--stateless", "list ruleset").output }
+            let whole = try ruleset()
+
+            for feature in KernelFeature.allCases {
+                try node.stop()
+                try node.namespace.run("nft", "flush ruleset")
+                node.options.environment = ["LD_PRELOAD": library, "REFUSED": feature.names.joined(separator: " ")]
+                try await node.bringUp()
+                let rules = try ruleset()
+                try #require(rules.contains("chain arriving"), "\(feature): no filter\n\(node.log)")
+                #expect(rules.count < whole.count, "\(feature) was not refused")
+                #expect(rules.contains("counter name \"outsiders\"") == feature.allowsCounting, "\(feature)")
+                try await site.expectOnlyMembers(masquerades: feature.allowsMasquerading)
+            }
+            if backend == .vxlan { try await site.expectStrangerPassesWithoutFelt() }
+        }
+    }
+}

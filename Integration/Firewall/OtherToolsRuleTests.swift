@@ -57,6 +57,32 @@ extension Integration {
             try await expect(["host", "banned", "member"], after: Self.docker(on: "docker0") + "\n" + chain)
         }
 
+        @Test(arguments: [false, true])
+        func `kube-proxy refuses a pod's call to a Service without endpoints`(hasDocker: Bool) async throws {
+            let lab = try Lab(nodes: 2)
+            let node = lab.nodes[0]
+            node.options.extra = ["--cni-conf", "\(node.folder)/net.d/10-felt.conflist"]
+            try await lab.joinByToken(.vxlan, flags: ["--ip-masq"])
+            let (pod, host) = (node.pods[0], Pod(namespace: try lab.addHost("host"), address: "192.168.50.200"))
+            let kubeProxy = """
+                iptables -N KUBE-SERVICES; iptables -N KUBE-FORWARD
+                iptables -I FORWARD -m conntrack --ctstate NEW -j KUBE-SERVICES; iptables -I FORWARD -j KUBE-FORWARD
+                iptables -A KUBE-FORWARD -m conntrack --ctstate INVALID -j DROP
+                iptables -A KUBE-SERVICES -d 10.96.0.9 -p tcp -j REJECT
+                """
+            try node.namespace.run("sh", "-euc", (hasDocker ? Self.docker(on: "docker0") : "") + "\n" + kubeProxy)
+            try await node.waitForRest()
+
+            let router = try PacketTap(in: lab.fabric)
+            let call = try pod.call(Pod(namespace: lab.fabric, address: "10.96.0.9"))
+            #expect(call.errors.contains("Connection refused"), "\(call)")
+            #expect(!router.take().contains { $0.target == "10.96.0.9" })
+            let server = try host.answerCallers(log: "\(lab.folder)/calls")
+            defer { withExtendedLifetime(server) {} }
+            try await pod.namespace.expectAnswer([node.address], from: host.address, 7_000)
+            try await pod.exchanges(with: lab.nodes[1].pods[0])
+        }
+
         @Test func `DOCKER-USER loads alone, whatever rules follow Docker's`() async throws {
             let lab = try await Lab.cluster(nodes: 2)
             let (node, pod, other) = (lab.nodes[0], try lab.nodes[0].addPod(), try lab.nodes[1].addPod())

@@ -161,15 +161,22 @@ package struct RuntimeRules: Hashable, Sendable {
         forwarded.ofOutsiders += early.ofOutsiders
         early.ofAnyone += routed
 
+        let hasKubeProxy = tables.others(in: "FORWARD").contains { $0.target == "KUBE-SERVICES" }
         for bridge in plain([bridge].compactMap(\.self) + unknownBridges(to: tables, interfaces)) {
             // To each other and to the outside, with the answers, and to and from published ports.
-            forwarded.ofAnyone += ([bridge] + exits.filter { $0 == underlay }).map { "-i \(bridge) -o \($0)" }
-            forwarded.ofOutsiders += exits.filter { $0 != underlay }.map { "-i \(bridge) -o \($0)" }
+            forwarded.ofAnyone.append("-i \(bridge) -o \(bridge)")
+            if hasKubeProxy, bridge == self.bridge {
+                // A call to a Service without endpoints takes this way, and kube-proxy must get to refuse it.
+                forwarded.wayOut += exits.map { "-i \(bridge) -o \($0)" }
+            } else {
+                forwarded.ofAnyone += exits.filter { $0 == underlay }.map { "-i \(bridge) -o \($0)" }
+                forwarded.ofOutsiders += exits.filter { $0 != underlay }.map { "-i \(bridge) -o \($0)" }
+            }
             forwarded.ofAnyone += ["-i", "-o"].map { "\($0) \(bridge) \(answers),DNAT" }
         }
         if own?.masquerades == true || own?.isPublic == true, let ownSubnet {
             // A way out for all containers, however they are attached, as flannel gives them.
-            forwarded.wayOut = exits.map { "-s \(ownSubnet) -o \($0)" } + ["-d \(ownSubnet) \(answers)"]
+            forwarded.wayOut += exits.map { "-s \(ownSubnet) -o \($0)" } + ["-d \(ownSubnet) \(answers)"]
         }
         forwarded.isolated = IsolatedNetworks(in: network, tables).conditions
         for outer in tunnels + exits {

@@ -34,13 +34,16 @@ extension Daemon {
     private func rulesKept(_ report: FirewallReport) {
         feedReconciler(.rulesKept(report))
         readConnections(afterRepair: report.outcome == .success(true))
+        Task { [bridges = context.firewall.bridges] in await bridges.reviewFlows() }
     }
 
     func checkInterfaces() {
         let worker = context.firewall
+        let hasRules = routing.reconciler.firewall != nil
         Task { [weak self] in
             // A check of the firewall tries again, and reports a lasting failure.
             do { try await worker.bridges.update() } catch { await self?.feedReconciler(.rulesChanged) }
+            if hasRules { await worker.bridges.reviewFlows() }
         }
         Task { [weak self] in if await worker.isOutdated() { await self?.feedReconciler(.rulesChanged) } }
     }

@@ -117,6 +117,7 @@ actor BridgeWorker {
     private let executor = ThreadExecutor()
     private let bridges: TrustedBridges
     private let isUpdateQueued = Atomic(false)
+    private var isReviewing = false
 
     nonisolated var unownedExecutor: UnownedSerialExecutor { executor.asUnownedSerialExecutor() }
 
@@ -130,6 +131,14 @@ actor BridgeWorker {
     private func updateNow() throws(FirewallError) {
         isUpdateQueued.store(false, ordering: .releasing)
         try bridges.update()
+    }
+
+    /// Runs on yet another thread, so that the next network does not wait for it.
+    func reviewFlows() async {
+        guard !isReviewing else { return }
+        isReviewing = true
+        while bridges.hasUnreviewedFlows { await Threads.run { [bridges] in bridges.reviewFlows() } }
+        isReviewing = false
     }
 }
 

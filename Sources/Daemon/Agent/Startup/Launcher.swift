@@ -164,6 +164,13 @@ package struct Launcher: Sendable {
         var hasRecalled = false
         // At boot, router advertisements often come before DHCP's answer.
         let awaitsIPv4Until = ContinuousClock.now + .seconds(30)
+        // The rules that are loaded at boot list no bridge, and would cut local virtual machines off meanwhile.
+        let bridges = TrustedBridges()
+        let bootRules = BootRules(stateDirectory: configuration.stateDirectory)
+        func pause() async {
+            await Threads.run { bridges.update(in: bootRules.read()) }
+            try? await Task.sleep(for: .milliseconds(500))
+        }
         while true {
             switch await worker.attachment(keeping: kept) {
             case .success(let attachment)
@@ -176,7 +183,7 @@ package struct Launcher: Sendable {
             where attachment.underlay.address.family == .v6 && kept?.family == .v4
                 && configuration.underlayRequest.publicIP == nil && .now < awaitsIPv4Until:
                 control.wait(for: "an IPv4 address, which this machine had before")
-                try? await Task.sleep(for: .milliseconds(500))
+                await pause()
                 if stop.isRaised { return nil }
             case .success(let attachment):
                 let underlay = attachment.underlay
@@ -199,7 +206,7 @@ package struct Launcher: Sendable {
                 if !hasSaid { log.warning("\(error); waiting for the network", id: "underlay-waiting") }
                 hasSaid = true
                 control.wait(for: "the network: \(error)")
-                try? await Task.sleep(for: .milliseconds(500))
+                await pause()
                 if stop.isRaised { return nil }
             }
         }

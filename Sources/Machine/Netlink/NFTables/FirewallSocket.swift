@@ -120,4 +120,6 @@ package struct TrackedFlow {
 
     /// IPS_SEEN_REPLY and IPS_SRC_NAT (linux/netfilter/nf_conntrack_common.h).
     fileprivate var isAnsweredOrMasqueraded: Bool { status & 0x12 != 0 }
+    /// The same, or IPS_DST_NAT.
+    package var isAnsweredOrTranslated: Bool { status & 0x32 != 0 }
 }

@@ -1,14 +1,30 @@
 internal import Glibc
+internal import Netlink
 internal import POSIX
 
 /// The rules that hold back cleartext and forbidden packets, as a file in the state folder. felt-guard.service loads it
 /// at boot, before the network and the container runtimes start.
 package struct BootRules: Sendable {
+    /// The file as an earlier instance has left it.
+    package struct Saved: Sendable {
+        fileprivate let text: String
+
+        /// Its tables that the kernel has.
+        var tables: Set<FirewallTable> {
+            Set(((try? FirewallTable.all()) ?? []).filter { $0.isOwn && text.contains(" \($0.name) {\n") })
+        }
+
+        /// Whether the rules send this interface's packets to a chain for other machines.
+        func hasUplink(_ name: String) -> Bool { text.contains("iifname \(name.asInterface) goto ") }
+    }
+
     private let path: String
     /// The file's text, empty if there is none. Nil until it is known, so that the disk is asked only after a change.
     private var text: String?
 
     package init(stateDirectory: String) { path = "\(stateDirectory)/boot.nft" }
+
+    package func read() -> Saved { Saved(text: String(decoding: (try? Files.read(path)) ?? [], as: UTF8.self)) }
 
     /// - Parameter script: empty to remove the file.
     mutating func keep(_ script: String) throws(FirewallError) {

@@ -41,12 +41,15 @@ struct BridgeTrust {
 /// Keeps the names of the trusted bridges in a set of each table, so that a new network changes no rule. Indexes would
 /// break a saved ruleset.
 ///
-/// Two threads share it, because a new network must not wait for the one that runs the firewall's tools.
+/// Several threads share it, because a new network must not wait for the one that runs the firewall's tools.
 package final class TrustedBridges: Sendable {
     private struct State: ~Copyable {
-        var runtimes: RuntimeRules?
+        var plan: FirewallPlan?
         var trust = BridgeTrust()
         var names: Set<String> = []
+        /// The subnets of the trusted bridges, and those of them that `reviewFlows` has seen.
+        var subnets: Set<AnyIPBlock> = []
+        var reviewed: Set<AnyIPBlock> = []
         var tables: Set<FirewallTable> = []
         /// It stays open, so that `FirewallMonitor` knows its changes as this process's.
         var socket: InterfaceSetSocket?
@@ -70,17 +73,55 @@ package final class TrustedBridges: Sendable {
     package func update(for plan: FirewallPlan? = nil) throws(FirewallError) {
         do {
             try state.withLock { state throws(NetlinkError) in
-                if let plan { state.runtimes = plan.runtimes }
-                guard let runtimes = state.runtimes else { return }
-                var netlink = try NetlinkSocket()
-                let survey = try LinkSurvey(&netlink)
-                let addressed = survey.links.filter { survey.addresses[$0.index] != nil }.map(\.name)
-                let uplinks = survey.links.filter { survey.isUplink($0, for: runtimes) }.map(\.name)
-                state.names = state.trust.update(survey.links, addressed: Set(addressed), uplinks: Set(uplinks))
-                for table in state.tables { try Self.synchronise(table, &state) }
+                if let plan { state.plan = plan }
+                guard let runtimes = state.plan?.runtimes else { return }
+                try Self.update(&state) { $0.isUplink($1, for: runtimes) }
             }
         } catch {
             throw .failed("\(error)")
+        }
+    }
+
+    /// Updates the sets in the tables that felt-guard.service has loaded, while feltd has no underlay and so no plan.
+    package func update(in boot: BootRules.Saved) {
+        state.withLock { state in
+            state.tables = boot.tables
+            guard !state.tables.isEmpty else { return }
+            try? Self.update(&state) { $0.outward.contains($1.index) || boot.hasUplink($1.name) }
+        }
+    }
+
+    private static func update(_ state: inout State, isUplink: (LinkSurvey, Link) -> Bool) throws(NetlinkError) {
+        var netlink = try NetlinkSocket()
+        let survey = try LinkSurvey(&netlink)
+        let addressed = survey.links.filter { survey.addresses[$0.index] != nil }.map(\.name)
+        let uplinks = survey.links.filter { isUplink(survey, $0) }.map(\.name)
+        let names = state.trust.update(survey.links, addressed: Set(addressed), uplinks: Set(uplinks))
+        state.names = names
+        for table in state.tables { try synchronise(table, &state) }
+        let trusted = survey.links.filter { names.contains($0.name) }
+        state.subnets = Set(trusted.flatMap { survey.addresses[$0.index] ?? [] }.map(\.block))
+        state.reviewed.formIntersection(state.subnets)
+    }
+
+    package var hasUnreviewedFlows: Bool { state.withLock { $0.reviewed != $0.subnets && !$0.tables.isEmpty } }
+
+    /// Forgets the flows into the cluster that began before their bridge was trusted. They are tracked without having
+    /// passed the rules for NAT, so they would stay dead for as long as they send. Call this once those rules are in
+    /// place. It may take a second, and `update` does not wait for it.
+    package func reviewFlows() {
+        let (subnets, plan) = state.withLock { state in
+            defer { state.reviewed = state.subnets }
+            return (state.subnets.subtracting(state.reviewed), state.plan)
+        }
+        for network in [plan?.network, plan?.forIPv6?.network].compactMap(\.self) {
+            let sources = subnets.filter { $0.family == network.family && !network.contains($0) }
+            // The flows end by themselves on a kernel that cannot list them.
+            guard !sources.isEmpty, var socket = try? FirewallSocket(network.family) else { continue }
+            try? socket.forgetFlows { flow in
+                !flow.isAnsweredOrTranslated && network.contains(flow.destination)
+                    && sources.contains { $0.contains(flow.source) }
+            }
         }
     }
 

@@ -61,6 +61,7 @@ class Lab(Namespaces):
         self.interfaces: list[str] = []
         self.links: list[str] = []
         self.running: list[subprocess.Popen[bytes]] = []
+        self.daemons: dict[int, subprocess.Popen[bytes]] = {}
         # The tables that feltd has replaced while networks came and went.
         self.reloaded: set[str] = set()
 
@@ -197,19 +198,30 @@ class Lab(Namespaces):
     def start(self, programs: Path) -> None:
         """Starts all daemons, and waits until the first machine has its routes to the others."""
         for node in NODES:
-            flags = f"--name n{node} --subnet 10.244.{node}.0/24 --key-file {self.folder}/key {self.setup.flags}"
-            flags += " --join-timeout 1s" if node == 1 else " --join 172.30.0.1"
-            if node == 3 and self.setup.is_mixed:
-                flags += " --no-plain-routes"
-            self.spawn(node, daemon.command(programs / "feltd", *flags.split(), home=self.folder / f"n{node}"))
+            self.start_daemon(programs, node)
             wait_for(partial(self.unready, node), 60)
         if self.setup.has_names:
             self.spawn(1, [f"{programs}/leasectl", "names", "serve", "--socket", self.socket(1)])
             wait_for(lambda: "" if ":8453" in self.run("nft list ruleset") else "no query is redirected", 60)
         wait_for(self.missing_route, 60)
 
+    def start_daemon(self, programs: Path, node: int) -> None:
+        flags = f"--name n{node} --subnet 10.244.{node}.0/24 --key-file {self.folder}/key {self.setup.flags}"
+        flags += " --join-timeout 1s" if node == 1 else " --join 172.30.0.1"
+        if node == 3 and self.setup.is_mixed:
+            flags += " --no-plain-routes"
+        self.spawn(node, daemon.command(programs / "feltd", *flags.split(), home=self.folder / f"n{node}"))
+        self.daemons[node] = self.running[-1]
+
+    def stop_first(self) -> None:
+        self.daemons[1].terminate()
+        self.daemons[1].wait(60)
+
     def spawn(self, node: int, words: list[str]) -> None:
         self.running.append(processes.start([*enter(self.space(node)), *words], self.folder / f"n{node}.log"))
+
+    def log(self, node: int) -> str:
+        return (self.folder / f"n{node}.log").read_text()
 
     def unready(self, node: int) -> str:
         try:
@@ -217,7 +229,7 @@ class Lab(Namespaces):
                 return ""
         except (OSError, RuntimeError):
             pass  # It is starting.
-        return f"n{node} is not ready:\n" + (self.folder / f"n{node}.log").read_text()[-1000:]
+        return f"n{node} is not ready:\n" + self.log(node)[-1000:]
 
     def missing_route(self) -> str:
         for node in NODES[1:]:

@@ -55,6 +55,11 @@ class Setup:
         return "auto" in self.flags or self.tunnel == WIREGUARD
 
     @property
+    def is_steady(self) -> bool:
+        """Whether nothing happens to the machine, so that it can go through the transitions instead."""
+        return not (self.event or self.is_bridge_late or self.is_uplink_replaced)
+
+    @property
     def uplink(self) -> str:
         return "br0" if self.is_uplink_bridge else "eth0"
 

@@ -3,7 +3,8 @@
 
 Each build's daemons set up a lab, and are then killed. The comparison covers where each packet comes out, its addresses
 and ports there, its state in connection tracking, the machine's reactions, and the counters of dropped packets. In
-the setups `door-*`, only the flows of intruders on an untrusted bridge may differ, and none of them may get in. Two
+the setups `door-*`, only the flows of intruders on an untrusted bridge may differ, and none of them may get in.
+`SETUP-transitions` leaves the daemons running, and compares flows that go on through boots and a restart. Two
 more checks can be selected like setups: `sabotage` spoils the rules and must see differences, and `upgrade` requires
 that neither build leaves a table or a chain of the other behind. Needs root, and Integration/with-wireguard if this
 kernel lacks WireGuard."""
@@ -25,6 +26,7 @@ from flows import Flow
 from lab import Lab
 from setups import SETUPS, Setup
 from taps import Taps
+from transitions import Arrivals, compare_transitions, play_transitions
 
 DROP_REASONS = {"strangers", "misdirected", "outsiders", "cleartext", "transit", "denied"}
 SABOTAGES = ["insert rule ip felt arriving accept", "insert rule ip felt arriving ip frag-off 0 ip hdrlength 6 drop"]
@@ -106,6 +108,14 @@ def compare(setup: Setup, options: argparse.Namespace) -> tuple[str, list[str]]:
     return summary, problems + changed[: options.show]
 
 
+def transitions(setup: Setup, options: argparse.Namespace) -> tuple[str, list[str]]:
+    def observe(programs: Path) -> dict[str, Arrivals]:
+        with running(setup, programs) as lab:
+            return play_transitions(lab, programs)
+
+    return compare_transitions(observe(options.former), observe(options.programs))
+
+
 def sabotage(options: argparse.Namespace) -> tuple[str, list[str]]:
     sound = play(SETUPS[0], options.programs, options)
     counts = {edit: len(changed_flows(sound, play(SETUPS[0], options.programs, options, edit))) for edit in SABOTAGES}
@@ -154,18 +164,20 @@ def parse_options() -> argparse.Namespace:
 def main() -> None:
     options = parse_options()
     checks = {setup.name: partial(compare, setup) for setup in SETUPS}
+    checks |= {f"{setup.name}-transitions": partial(transitions, setup) for setup in SETUPS if setup.is_steady}
     checks |= {"sabotage": partial(sabotage), "upgrade": partial(upgrade)}
     selected = [name for name in checks if re.search(options.setups, name)]
     if not selected:
         sys.exit(f"no setup matches {options.setups}; --help lists them")
-    if any(setup.has_wireguard and setup.name in selected for setup in SETUPS) and not has_wireguard():
+    names = {name.removesuffix("-transitions") for name in selected}
+    if any(setup.has_wireguard and setup.name in names for setup in SETUPS) and not has_wireguard():
         sys.exit("this kernel lacks WireGuard: use Integration/with-wireguard, or select '^(?!auto|wireguard)'")
     # Each processor has its own queue of packets, and `Taps.collect` waits for only one.
     os.sched_setaffinity(0, {max(os.sched_getaffinity(0))})
     failed = []
     for name in selected:
         summary, problems = checks[name](options)
-        print(f"{name:22}{'FAILED' if problems else 'ok':8}{summary}", *problems, sep="\n", flush=True)
+        print(f"{name:34}{'FAILED' if problems else 'ok':8}{summary}", *problems, sep="\n", flush=True)
         if problems:
             failed.append(name)
     if failed:

@@ -90,7 +90,7 @@ extension Integration {
                 node.options.environment = ["LD_PRELOAD": library, "REFUSED": feature.names.joined(separator: " ")]
                 try await node.bringUp()
                 let rules = try ruleset()
-                try #require(rules.contains("chain arriving"), "\(feature): no filter\n\(node.log)")
+                try #require(rules.contains("chain untunnelled"), "\(feature): no filter\n\(node.log)")
                 #expect(rules.count < whole.count, "\(feature) was not refused")
                 #expect(rules.contains("counter name \"outsiders\"") == feature.allowsCounting, "\(feature)")
                 try await site.expectOnlyMembers(masquerades: feature.allowsMasquerading)

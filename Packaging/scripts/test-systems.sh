@@ -8,10 +8,10 @@ set -euo pipefail
 old=$(readlink -f "$1")
 cd "$(dirname "$0")/../.."
 work=$(mktemp -d)
-trap 'umount --lazy --quiet "$work/libraries" || true; rm -rf --one-file-system "$work"' EXIT
+trap 'umount --lazy "$work/libraries" 2>/dev/null || true; rm -rf "$work"' EXIT
 chmod 755 "$work"
 runtime=$(swift -print-target-info | sed -n 's|.*"runtimeResourcePath": "\(.*\)".*|\1|p')
-swift=$(readlink -f "$runtime/../../bin/swift")
+swift=${runtime%/lib/swift}/bin/swift
 
 fail() { echo "$*" >&2 && exit 1; }
 
@@ -107,7 +107,7 @@ find Sources/Machine/Netlink -name '*.swift' -exec swiftc -typecheck -swift-vers
 
 echo "== the demo runs with Python 3.10, and with Swift's libraries in a private home"
 mkdir "$work/libraries"
-mount --bind "$runtime/linux" "$work/libraries"
+mount --bind --read-only "$runtime/linux" "$work/libraries"
 ln -s "$work/libraries"/* "$home"
 mount --bind "$home" "$runtime/linux"
 "$old/python/bin/python3" Integration/side-by-side --help >/dev/null

@@ -7,12 +7,15 @@ set -euo pipefail
 package=$(readlink -f "$1") output=$(readlink -m "$2")
 cd "$(dirname "$0")/../.."
 store=$PWD/.build/image-store base=localhost/debian:trixie
+# podman refuses a longer path than 50 characters here, and insists on the same one each time.
+run=$store/run
+[ ${#run} -le 50 ] || run=/run/image-store-$(sha256sum <<<"$store" | cut -c-12)
 work=$(mktemp -d)
 trap 'rm -rf --one-file-system "$work"' EXIT
 
 # podman keeps its files and mounts apart from this machine's own containers.
 builder() {
-    unshare --mount podman --root "$store" --runroot "$store/run" --tmpdir "$store/tmp" --storage-driver overlay \
+    unshare --mount podman --root "$store" --runroot "$run" --tmpdir "$store/tmp" --storage-driver overlay \
         --cgroup-manager cgroupfs --events-backend none "$@"
 }
 

@@ -81,6 +81,17 @@ extension Integration {
             defer { withExtendedLifetime(server) {} }
             try await pod.namespace.expectAnswer([node.address], from: host.address, 7_000)
             try await pod.exchanges(with: lab.nodes[1].pods[0])
+
+            // Docker changes the policy when it starts, and feltd may follow only later.
+            try node.whilePaused {
+                try node.namespace.run("iptables", "-P", "FORWARD", "DROP")
+                #expect(try pod.call(host).lines == [node.address])
+            }
+            // An owner's rule for the LAN does not apply to members' own addresses.
+            try node.namespace.shell("iptables -I FORWARD -i cni0 -d 192.168.0.0/16 -j REJECT")
+            try await node.waitForRest()
+            try await pod.namespace.reaches(lab.nodes[1].address)
+            #expect(try pod.call(host).errors.contains("Connection refused"))
         }
 
         @Test func `DOCKER-USER loads alone, whatever rules follow Docker's`() async throws {

@@ -20,6 +20,10 @@ struct OwnerRules {
         var answers: [String] = []
         /// They override nothing but the policy.
         var wayOut: [String] = []
+        /// Like `wayOut`, but their rules stand even while the policy accepts, because Docker changes it when it starts.
+        var lastingWayOut: [String] = []
+        /// The conditions of `lastingWayOut` that also match packets between members, which pass as early as any.
+        var ofMembers: [String] = []
         /// Docker drops these, and Felt must not accept them earlier.
         var isolated: [String] = []
         /// The interfaces between which containers' packets are forwarded.
@@ -102,12 +106,13 @@ struct OwnerRules {
         if early < first, let detour = detour(around: early..<first, &wanted) {
             let target = filter(members(), to: detour, &wanted)
             wanted.add(packets.isolated, to: "DROP", in: base, of: table, at: early...early)
-            wanted.add(packets.ofAnyone + packets.answers, to: target, in: base, of: table, at: early...early)
+            let conditions = packets.ofAnyone + packets.ofMembers + packets.answers
+            wanted.add(conditions, to: target, in: base, of: table, at: early...early)
         }
 
         let forMembers = acceptance(from: first, .betweenMembers, &wanted)
         let treatsAllAlike = first >= floor && forMembers == acceptance(from: first, .allButPolicy, &wanted)
-        let conditions = packets.ofAnyone + packets.answers + (treatsAllAlike ? packets.ofOutsiders : [])
+        let conditions = packets.ofAnyone + packets.answers + (treatsAllAlike ? packets.ofOutsiders : packets.ofMembers)
         let target = treatsAllAlike ? forMembers : filter(members(), to: forMembers, &wanted)
         var places = [(base, tolerated(from: first))]
         // Docker moves its own rules to the top, and only this chain stays before them. Other firewalls save and load it
@@ -133,8 +138,10 @@ struct OwnerRules {
             let last = max(policy, floor)
             var outward = forWayOut
             let target = outward.acceptance(from: last, .allButPolicy, &wanted)
-            let conditions = (treatsAllAlike ? [] : packets.answers) + packets.wayOut
+            let conditions = (treatsAllAlike ? [] : packets.answers) + packets.wayOut + packets.lastingWayOut
             wanted.add(conditions, to: target, in: base, of: table, at: last...last)
+        } else {
+            wanted.add(packets.lastingWayOut, in: base, of: table, at: rules.count...rules.count)
         }
     }
 

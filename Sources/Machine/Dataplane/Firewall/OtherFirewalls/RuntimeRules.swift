@@ -165,18 +165,21 @@ package struct RuntimeRules: Hashable, Sendable {
         for bridge in plain([bridge].compactMap(\.self) + unknownBridges(to: tables, interfaces)) {
             // To each other and to the outside, with the answers, and to and from published ports.
             forwarded.ofAnyone.append("-i \(bridge) -o \(bridge)")
+            let toUnderlay = exits.filter { $0 == underlay }.map { "-i \(bridge) -o \($0)" }
+            let toOthers = exits.filter { $0 != underlay }.map { "-i \(bridge) -o \($0)" }
             if hasKubeProxy, bridge == self.bridge {
                 // A call to a Service without endpoints takes this way, and kube-proxy must get to refuse it.
-                forwarded.wayOut += exits.map { "-i \(bridge) -o \($0)" }
+                forwarded.lastingWayOut = toUnderlay + toOthers
+                forwarded.ofMembers = toUnderlay
             } else {
-                forwarded.ofAnyone += exits.filter { $0 == underlay }.map { "-i \(bridge) -o \($0)" }
-                forwarded.ofOutsiders += exits.filter { $0 != underlay }.map { "-i \(bridge) -o \($0)" }
+                forwarded.ofAnyone += toUnderlay
+                forwarded.ofOutsiders += toOthers
             }
             forwarded.ofAnyone += ["-i", "-o"].map { "\($0) \(bridge) \(answers),DNAT" }
         }
         if own?.masquerades == true || own?.isPublic == true, let ownSubnet {
             // A way out for all containers, however they are attached, as flannel gives them.
-            forwarded.wayOut += exits.map { "-s \(ownSubnet) -o \($0)" } + ["-d \(ownSubnet) \(answers)"]
+            forwarded.wayOut = exits.map { "-s \(ownSubnet) -o \($0)" } + ["-d \(ownSubnet) \(answers)"]
         }
         forwarded.isolated = IsolatedNetworks(in: network, tables).conditions
         for outer in tunnels + exits {

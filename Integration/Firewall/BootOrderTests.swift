@@ -113,6 +113,15 @@ extension Integration {
             let container = try node.addNetwork(1)
             try await expectRevival(of: "stopped", from: container) { try await node.bringUp() }
 
+            // A routed virtual machine, whose bridge has only the machine's own address.
+            try node.stop()
+            let routed = try node.addNetwork(3)
+            try node.namespace.ip(
+                "addr flush dev br-3", "addr add \(node.address)/32 dev br-3", "route add 172.18.3.2 dev br-3")
+            try routed.ip("route replace default via \(node.address) dev eth0 onlink")
+            try await expectRevival(of: "routed", from: routed) { try await node.bringUp() }
+            try node.namespace.ip("link del br-3")
+
             try node.cutPower()
             try node.namespace.ip("addr flush dev eth0")
             try node.namespace.shell("iptables -t nat -A POSTROUTING -s 172.18.1.0/24 ! -o br-1 -j MASQUERADE")
@@ -129,12 +138,12 @@ extension Integration {
         }
 
         @Test func `a new network ends no other flow`() async throws {
-            let lab = try await Lab.cluster(nodes: 1)
+            let lab = try await Lab.cluster(nodes: 1) { $0.extra = ["--subnet", "10.244.1.0/24"] }
             let node = lab.nodes[0]
             let flows = [
                 "172.18.1.2 -d 10.244.9.2", "172.18.1.2 -d 10.244.9.3 -u SEEN_REPLY",
                 "172.18.1.2 -d 10.244.9.4 --src-nat 10.244.1.0", "172.18.1.2 -d 10.244.9.5 --dst-nat 192.0.2.1",
-                "172.18.1.2 -d 198.51.100.1", "172.18.2.2 -d 10.244.9.6",
+                "172.18.1.2 -d 198.51.100.1", "172.18.2.2 -d 10.244.9.6", "172.18.1.2 -d 10.244.1.2",
             ]
             for flow in flows { try node.namespace.shell("conntrack -I -p udp --sport 5 --dport 6 -t 300 -s \(flow)") }
             _ = try node.addNetwork(1)

@@ -47,9 +47,9 @@ package final class TrustedBridges: Sendable {
         var plan: FirewallPlan?
         var trust = BridgeTrust()
         var names: Set<String> = []
-        /// The subnets of the trusted bridges, and those of them that `reviewFlows` has seen.
-        var subnets: Set<AnyIPBlock> = []
-        var reviewed: Set<AnyIPBlock> = []
+        /// The indexes of the trusted bridges, and those of them that `reviewFlows` has seen.
+        var indexes: Set<Int32> = []
+        var reviewed: Set<Int32> = []
         var tables: Set<FirewallTable> = []
         /// It stays open, so that `FirewallMonitor` knows its changes as this process's.
         var socket: InterfaceSetSocket?
@@ -99,28 +99,31 @@ package final class TrustedBridges: Sendable {
         let names = state.trust.update(survey.links, addressed: Set(addressed), uplinks: Set(uplinks))
         state.names = names
         for table in state.tables { try synchronise(table, &state) }
-        let trusted = survey.links.filter { names.contains($0.name) }
-        state.subnets = Set(trusted.flatMap { survey.addresses[$0.index] ?? [] }.map(\.block))
-        state.reviewed.formIntersection(state.subnets)
+        state.indexes = Set(survey.links.filter { names.contains($0.name) }.map(\.index))
+        state.reviewed.formIntersection(state.indexes)
     }
 
-    package var hasUnreviewedFlows: Bool { state.withLock { $0.reviewed != $0.subnets && !$0.tables.isEmpty } }
+    package var hasUnreviewedFlows: Bool { state.withLock { $0.reviewed != $0.indexes && !$0.tables.isEmpty } }
 
-    /// Forgets the flows into the cluster that began before their bridge was trusted. They are tracked without having
-    /// passed the rules for NAT, so they would stay dead for as long as they send. Call this once those rules are in
-    /// place. It may take a second, and `update` does not wait for it.
+    /// Forgets the flows to peers that began before their bridge was trusted. They are tracked without having passed the
+    /// rules for NAT, so they would stay dead for as long as they send. Call this once those rules are in place. It may
+    /// take a second, and `update` does not wait for it.
     package func reviewFlows() {
-        let (subnets, plan) = state.withLock { state in
-            defer { state.reviewed = state.subnets }
-            return (state.subnets.subtracting(state.reviewed), state.plan)
+        let (bridges, plan) = state.withLock { state in
+            defer { state.reviewed = state.indexes }
+            return (state.indexes.subtracting(state.reviewed), state.plan)
         }
-        for network in [plan?.network, plan?.forIPv6?.network].compactMap(\.self) {
-            let sources = subnets.filter { $0.family == network.family && !network.contains($0) }
+        guard var netlink = try? NetlinkSocket() else { return }
+        let routes = (try? netlink.allRoutes { bridges.contains($0.interfaceIndex) }) ?? []
+        for rules in [plan?.runtimes, plan?.forIPv6?.runtimes].compactMap(\.self) {
+            let network = rules.network
+            let sources = routes.map(\.destination).filter { $0.family == network.family && !network.contains($0) }
             // The flows end by themselves on a kernel that cannot list them.
             guard !sources.isEmpty, var socket = try? FirewallSocket(network.family) else { continue }
             try? socket.forgetFlows { flow in
-                !flow.isAnsweredOrTranslated && network.contains(flow.destination)
-                    && sources.contains { $0.contains(flow.source) }
+                let isForPeer =
+                    network.contains(flow.destination) && rules.ownSubnet?.contains(flow.destination) != true
+                return isForPeer && !flow.isAnsweredOrTranslated && sources.contains { $0.contains(flow.source) }
             }
         }
     }

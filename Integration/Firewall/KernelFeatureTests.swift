@@ -69,6 +69,38 @@ extension Integration {
             }
             """#
 
+        private func boot(_ node: Node, without feature: KernelFeature) async throws {
+            let library = "\(node.folder)/refusal.so"
+            if !fileExists(library) {
+                try writeText(Self.refusal, to: "\(library).c")
+                try Command.mustRun(["gcc", "-shared", "-fPIC", "-o", library, "\(library).c"])
+            }
+            try node.stop()
+            try node.namespace.run("nft", "flush ruleset")
+            node.options.environment = ["LD_PRELOAD": library, "REFUSED": feature.names.joined(separator: " ")]
+            try await node.bringUp()
+        }
+
+        @Test func `with VXLAN over IPv6, no missing feature lets a stranger in`() async throws {
+            let lab = try Lab(nodes: 2)
+            for node in lab.nodes { try node.namespace.addIPv6(node.index, alone: true) }
+            let (node, stranger) = (lab.nodes[0], try lab.addHost("stranger"))
+            try stranger.addIPv6(200)
+            try await lab.joinByToken(.vxlan, flags: ["--ipv6"])
+            let target = try #require(node.pods[0].ipv6)
+            try stranger.ip("route add \(target) via 2001:db8:50::1")
+            let boxes = [try await lab.mailbox(in: node.pods[0].namespace), try await lab.mailbox(in: node.namespace)]
+            let letters = [
+                stranger.letter("stranger", to: target), stranger.letter("control", to: "2001:db8:50::1"),
+                lab.nodes[1].pods[0].namespace.letter("member", to: target),
+            ]
+            let open: Set = ["member", "control"]
+            for feature in KernelFeature.allCases {
+                try await boot(node, without: feature)
+                #expect(try await Mailbox.deliver(letters, to: boxes, awaiting: open) == open, "\(feature)")
+            }
+        }
+
         @Test(arguments: [(Backend.vxlan, []), (.hostGateway, []), (.auto, ["--ipv6"])] as [(Backend, [String])])
         func `strangers stay out and members pass, whichever feature the kernel lacks`(
             backend: Backend, flags: [String]
@@ -78,17 +110,12 @@ extension Integration {
                 _ = try node.addBridgeWithCard("vmbr1")
                 try node.namespace.ip("addr add 203.0.113.1/24 dev vmbr1")
             }
-            let (node, library) = (site.node, "\(site.lab.folder)/refusal.so")
-            try writeText(Self.refusal, to: "\(library).c")
-            try Command.mustRun(["gcc", "-shared", "-fPIC", "-o", library, "\(library).c"])
+            let node = site.node
             func ruleset() throws -> String { try node.namespace.run("nft", "--stateless", "list ruleset").output }
             let whole = try ruleset()
 
             for feature in KernelFeature.allCases {
-                try node.stop()
-                try node.namespace.run("nft", "flush ruleset")
-                node.options.environment = ["LD_PRELOAD": library, "REFUSED": feature.names.joined(separator: " ")]
-                try await node.bringUp()
+                try await boot(node, without: feature)
                 let rules = try ruleset()
                 try #require(rules.contains("chain untunnelled"), "\(feature): no filter\n\(node.log)")
                 #expect(rules.count < whole.count, "\(feature) was not refused")

@@ -105,6 +105,8 @@ package struct FirewallKeeper {
         // A table that could not be written says nothing about the next boot.
         let boot = tables.bootScripts[.v4].map { $0 + (tables.bootScripts[.v6] ?? "") + access.bootScript }
         if let boot { try bootRules?.keep(boot) }
+        // A missing table for IPv6 matters more than a weaker one for IPv4.
+        for case .failure(.unfiltered(let cause)) in results { throw .unfiltered(cause) }
         let isChanged = try results.map { result throws(FirewallError) in try result.get() }.contains(true)
         try trust.get()
         if boot?.isEmpty == false, !FirewallCommand.isInstalled("nft") {

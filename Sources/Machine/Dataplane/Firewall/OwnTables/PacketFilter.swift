@@ -25,6 +25,8 @@ package struct PacketFilter: Hashable, Sendable {
 
     /// Keeps NAT away from confined packets. A kernel without NAT does not need it.
     static let untranslatingChain = "confined_target"
+    /// Begins the only dropping rule that keeps no stranger out.
+    static let isSizeError = "icmpv6 type packet-too-big"
 
     /// False with --no-tunnel-filter.
     var admitsOnlyMembers: Bool
@@ -148,7 +150,7 @@ package struct PacketFilter: Hashable, Sendable {
     /// address. VXLAN over IPv6 does not fragment, so the member's full packets would be lost for ten minutes.
     private var sizeErrors: [Chain] {
         guard network.family == .v6, !vxlan.isEmpty else { return [] }
-        let rule = "icmpv6 type packet-too-big ip6 daddr != \(network) ip6 daddr @sources ct status snat,dnat drop"
+        let rule = "\(Self.isSizeError) ip6 daddr != \(network) ip6 daddr @sources ct status snat,dnat drop"
         return [Chain(name: "size_errors", hook: "filter hook output priority filter", rules: [rule])]
     }
 

@@ -258,11 +258,12 @@ extension TrafficRules {
 }
 
 extension TableContents {
-    /// Whether the table lets no more packets pass without this part.
+    /// Whether the table keeps out as many strangers without this part.
     fileprivate func canSpare(_ part: TableDraft.Part) -> Bool {
         switch part {
         case .counters: true
         case .chain(let name): chains.contains { $0.name == name && $0.hook?.hasPrefix("nat ") == true }
+        case .rule(let rule) where rule.hasPrefix(PacketFilter.isSizeError): true
         case .rule(let rule): !rule.hasSuffix("drop") && (!rule.contains("goto ") || leadsOnlyToCounters(rule))
         }
     }

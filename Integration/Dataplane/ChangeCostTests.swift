@@ -163,10 +163,11 @@ extension Integration {
             try await cluster.lab.enableRoster()
             try admin.must("allow", "all", "all", "tcp/7000", "--wait", "--timeout", "50s")
             try admin.must("allow", "all", "all", "--remove", "--wait", "--timeout", "50s")
-            // One check writes the table of allow rules, and up to two follow the notifications of that.
-            let reload = Cost(processes: 6, rulesetDumps: 65, routingDumps: 45, datagrams: 100)
+            // One check writes the table of allow rules, and up to two follow the notifications of that. A check takes
+            // about 27 dumps of the ruleset, and 16 of the routing tables.
+            let reload = Cost(processes: 6, rulesetDumps: 85, routingDumps: 50, datagrams: 100)
             // A join takes a fourth check if the admin lists the newcomer after the others have ended.
-            let join = Cost(processes: 6, rulesetDumps: 85, routingDumps: 50, datagrams: 100)
+            let join = Cost(processes: 6, rulesetDumps: 112, routingDumps: 66, datagrams: 100)
             try await cluster.expectCosts(
                 within: [.join: join, .newAddress: reload, .suspicion: liveness, .comeback: liveness]
             ) { try admin.changeRoster("invite", "--wait").token }

@@ -23,6 +23,8 @@ SETTINGS = {
     "ipv4.conf.default.rp_filter": 0,
     "ipv4.icmp_ratemask": 0,
     "ipv6.icmp.ratelimit": 0,
+    # Otherwise IPv6's errors also share a burst of 50, which a fast machine exhausts. Type 127 is unused.
+    "ipv6.icmp.ratemask": 127,
     "ipv6.conf.all.accept_dad": 0,
     "ipv6.conf.default.accept_dad": 0,
     "bridge.bridge-nf-call-iptables": 0,

@@ -24,6 +24,8 @@ ALL_ETHERTYPES = 3
 ROUTER_MAC = "02:00:00:00:00:fe"
 # The allow rules open these on the peer, and on the machine under test.
 PEERS_PORT, OWN_PORT = 53, 5000
+# A runtime turns connection tracking on. Otherwise feltd's own table would, and a stream could start in between.
+RUNTIME = "table inet runtime { chain ports { type filter hook forward priority 0; ct status dnat accept; }; }\n"
 
 
 @dataclass(frozen=True)
@@ -160,7 +162,7 @@ def cut_power(lab: Lab) -> None:
     for line in (f"link del {VXLAN}", f"link del {WIREGUARD}", "route flush proto 70", "-6 route flush proto 70"):
         try_run(*enter(lab.machine), "ip", *line.split())
     boot = lab.folder / "n1/state/boot.nft"
-    lab.run("nft -f -", text="flush ruleset\n" + (boot.read_text() if boot.exists() else ""))
+    lab.run("nft -f -", text="flush ruleset\n" + RUNTIME + (boot.read_text() if boot.exists() else ""))
     lab.run("conntrack --flush")
 
 

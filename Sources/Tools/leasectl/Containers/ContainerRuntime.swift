@@ -1,6 +1,5 @@
 import ArgumentParser
 internal import ControlAPI
-internal import Diagnosis
 internal import POSIX
 
 /// A container runtime on this machine.
@@ -9,7 +8,8 @@ enum ContainerRuntime: String, CaseIterable, ExpressibleByArgument {
 
     /// The runtime's command. LXD's has another name, but works like Incus's.
     var program: String { self == .lxd ? "lxc" : rawValue }
-    var isLikeDocker: Bool { self == .docker || self == .podman }
+    /// The name of Felt's network. With Incus and LXD, that is also its bridge's name.
+    var usualNetwork: String { self == .docker || self == .podman ? "felt" : "felt0" }
 
     /// On a slow and busy machine, even `docker info` can take more than 15 s.
     private static let limit = Duration.seconds(60)
@@ -39,24 +39,16 @@ enum ContainerRuntime: String, CaseIterable, ExpressibleByArgument {
         return text
     }
 
-    /// The version of Docker's daemon, which need not be its client's.
-    func serverVersion() throws -> String {
-        String(try run(["version", "--format", "{{.Server.Version}}"]).split(separator: "\n").last ?? "")
-    }
-
-    /// Docker 29 can work without iptables.
-    func usesNftables() throws -> Bool {
-        guard self == .docker else { return false }
-        let info = try run(["info", "--format", "{{json .}}"])
-        guard !info.contains("buildahVersion") else {
-            throw ControlError(.conflict, "`docker` is podman on this machine: run `leasectl network podman`")
+    /// Asks about a network. Nil if the runtime does not have it.
+    func runUnlessMissing(_ arguments: [String]) throws -> String? {
+        do {
+            return try run(arguments)
+        } catch let error as ControlError where error.code != .notFound {
+            guard ["not found", "no such network"].contains(where: error.message.lowercased().contains) else {
+                throw error
+            }
+            return nil
         }
-        if info.contains("\"Driver\":\"nftables") { return true }
-        guard let local = try? DockerEngine(limitSeconds: 60).firewall(), let daemon = local.daemon else {
-            return false
-        }
-        // A context may lead the client to another daemon than the local socket's.
-        return local.usesNftables && info.contains(daemon)
     }
 
     /// Why a command failed: what follows the warnings in its output, as one line.

@@ -17,8 +17,9 @@ enum DockerIPv6 {
     }
 
     /// The settings on which a refusal may depend. Another attempt is worthwhile once this text changes.
-    static func conditions(daemonFile: String) -> String {
-        "forwarding \(!lacksForwarding(daemonFile: daemonFile)) enabled \(!isOn("default/disable_ipv6"))"
+    static func conditions(version: String, daemonFile: String) -> String {
+        let forwards = !lacksForwarding(daemonFile: daemonFile)
+        return "version \(version) forwarding \(forwards) enabled \(!isOn("default/disable_ipv6"))"
     }
 
     private static func isOn(_ setting: String) -> Bool {

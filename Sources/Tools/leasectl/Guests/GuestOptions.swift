@@ -40,8 +40,8 @@ struct GuestOptions: ParsableArguments {
         else { return nil }
         // feltd has yet to write the block into the file.
         lease.guests = lease.subnet.guestBlock
-        let network = try? RuntimeNetwork(runtime: runtime, name: made.name, lease: lease)
-        guard case .improvable? = try? network?.presence() else { return nil }
+        let network = try? runtime.network(named: made.name, lease: lease, daemonFile: ComposePool.usualDaemonFile)
+        guard let network, network.presence(of: try? network.inspect()) == .improvable else { return nil }
         return "The network \(made.name) spares it only after `leasectl network \(made.runtime) --name \(made.name)`, "
             + "which reconnects its containers"
     }

@@ -1,12 +1,11 @@
 internal import Addressing
 internal import ControlAPI
 internal import Dataplane
-internal import Diagnosis
 
 /// How a runtime's network leaves the guests' block alone. A new network does so before the first guest, so that it
 /// need not be recreated then.
 struct GuestReservation {
-    private enum Method {
+    enum Method {
         case range
         /// Docker, and podman before 4.8, take only a range that is a network.
         case lowerHalf
@@ -15,30 +14,18 @@ struct GuestReservation {
         case dhcpRanges
     }
 
-    private let method: Method
+    let method: Method
     private let subnet: IPv4Block
     private let block: IPv4Block
 
     static let rangesKey = "ipv4.dhcp.ranges="
 
-    /// Nil if the subnet has no room for guests. Also nil if an older podman needs more than the lower half, and there
-    /// are no guests.
-    /// - Parameters:
-    ///   - podman: its version.
-    ///   - count: how many containers the network has.
-    init?(for runtime: ContainerRuntime, podman: ProgramVersion?, lease: LeaseVariables, containers count: Int) {
-        guard let block = lease.subnet.guestBlock else { return nil }
+    /// Nil if the subnet has no room for guests.
+    init?(_ method: Method, in subnet: IPv4Block) {
+        guard let block = subnet.guestBlock else { return nil }
+        self.method = method
+        self.subnet = subnet
         self.block = block
-        subnet = lease.subnet
-        let isCrowded = Self.crowd(count, lowerHalfOf: subnet)
-        switch runtime {
-        case .docker: method = isCrowded ? .auxiliaryAddresses : .lowerHalf
-        case .incus, .lxd: method = .dhcpRanges
-        case .podman:
-            guard let podman else { return nil }
-            method = podman < ProgramVersion(4, 8) ? .lowerHalf : .range
-            if method == .lowerHalf, isCrowded, lease.guests == nil { return nil }
-        }
     }
 
     /// Whether so many containers fill three quarters of it.
@@ -46,11 +33,9 @@ struct GuestReservation {
         count >= (Int(subnet.last.bits - subnet.base.bits) + 1) * 3 / 8
     }
 
-    var isLowerHalf: Bool { method == .lowerHalf }
-
     /// Whether Docker assigns this address without being asked for it. Some releases skip the last one of a range.
     func assigns(_ address: IPv4Address) -> Bool {
-        !isLowerHalf || address.bits - subnet.base.bits < (subnet.last.bits - subnet.base.bits) / 2
+        method != .lowerHalf || address.bits - subnet.base.bits < (subnet.last.bits - subnet.base.bits) / 2
     }
 
     /// The arguments for the runtime's command.

@@ -19,7 +19,9 @@ struct AttachedContainer: Equatable {
     var device: String?
     /// Only an address that stays the same at every start.
     var ipv6Address: IPv6Address?
-    /// Whether Docker would connect it to no new network.
+    /// Whether Docker has started it with the network's ID, as some versions of Compose ask it to.
+    var hasNetworkID = false
+    /// Whether Docker would therefore connect it to no new network.
     var isBound = false
 
     var projectOption: [String] { project.map { ["--project", $0] } ?? [] }
@@ -56,29 +58,16 @@ extension AttachedContainer {
             }
         }
     }
-
-    /// The addresses that a `podman run` command asks for, as words. podman shows no others for a stopped container.
-    static func addresses(inCommand command: [Substring], on network: String) -> [Substring] {
-        let words = command.flatMap { $0.hasPrefix("--") ? $0.split(separator: "=", maxSplits: 1) : [$0] }
-        return zip(words, words.dropFirst()).flatMap { option, value -> [Substring] in
-            switch option {
-            case "--ip": return ["ip=\(value)"]
-            case "--ip6": return ["ip6=\(value)"]
-            case "--mac-address": return ["mac=\(value)"]
-            case "--network", "--net":
-                guard value.hasPrefix("\(network):") else { return [] }
-                let options = value.dropFirst(network.count + 1).split(separator: ",")
-                return options.filter { $0.hasPrefix("ip=") || $0.hasPrefix("ip6=") || $0.hasPrefix("mac=") }
-            default: return []
-            }
-        }
-    }
 }
 
 /// Containers that were taken off the previous network and are not on the new one yet. The file survives a failure
 /// between the two, so that the next run connects them.
 struct UnconnectedContainers {
-    let path: String
+    private let path: String
+
+    init(of network: some RuntimeNetwork, beside database: String) {
+        path = Files.parent(of: database) + "/unconnected-\(network.runtime.rawValue)-\(network.name)"
+    }
 
     var containers: [AttachedContainer] {
         let text = (try? Files.read(path)).map { String(decoding: $0, as: UTF8.self) } ?? ""

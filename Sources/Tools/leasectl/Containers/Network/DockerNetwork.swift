@@ -1,0 +1,196 @@
+internal import Addressing
+internal import ControlAPI
+internal import Diagnosis
+internal import Inspection
+internal import Netlink
+internal import POSIX
+
+/// A bridge network of Docker.
+struct DockerNetwork: ReplaceableNetwork {
+    let runtime = ContainerRuntime.docker
+    let name: String
+    let lease: LeaseVariables
+    /// Docker's nftables rules cannot be combined with feltd's, so the network must let the peers in by itself.
+    var usesNftables = false
+    var ipv6Conditions = ""
+
+    private static let optionPrefix = "com.docker.network.bridge."
+
+    var bridge: String? { MadeNetwork.dockerBridge(of: name) }
+
+    var ipv6Advice: String {
+        (usesNftables ? DockerIPv6.advice : "enable IPv6 for docker, and run this again") + " with --force"
+    }
+
+    // MARK: Planning
+
+    func reservation(forContainers count: Int) -> GuestReservation? {
+        let isCrowded = GuestReservation.crowd(count, lowerHalfOf: lease.subnet)
+        return GuestReservation(isCrowded ? .auxiliaryAddresses : .lowerHalf, in: lease.subnet)
+    }
+
+    func creation(common: [String], reserved: [String], ipv6: [String]) -> [String] {
+        var options = ["name=\(MadeNetwork.dockerBridge(of: name))"]
+        // feltd masquerades traffic that leaves the cluster.
+        if lease.isMasqueraded { options.append("enable_ip_masquerade=false") }
+        if usesNftables { options.append("gateway_mode_ipv4=nat-unprotected") }
+        if usesNftables, !ipv6.isEmpty { options.append("gateway_mode_ipv6=nat-unprotected") }
+        return ["docker", "network", "create"] + common + reserved + ipv6
+            + ["--opt", "com.docker.network.driver.mtu=\(mtu)"] + options.flatMap { ["--opt", Self.optionPrefix + $0] }
+    }
+
+    /// An address that is asked for stays fixed, and its container cannot start while another one has it. Docker assigns
+    /// the lowest free address, so there is no need to ask for that one.
+    func connecting(_ containers: [AttachedContainer]) -> [NetworkStep] {
+        var lowestFree = lease.gateway.advanced(by: 1)
+        let reservation = reservation(forContainers: containers.count)
+        return sorted(containers).filter { !$0.isBound }.map { container in
+            guard let address = container.address(in: lease) else { return connecting(container, options: []) }
+            guard !container.isFixed, address == lowestFree, reservation?.assigns(address) != false else {
+                return connecting(container, options: ["--ip", "\(address)"])
+            }
+            lowestFree = address.advanced(by: 1)
+            return connecting(container, options: [])
+        }
+    }
+
+    func changing(_ existing: ExistingNetwork, with containers: [AttachedContainer], waiting: [AttachedContainer])
+        -> NetworkChange
+    {
+        replacing(with: containers, waiting: waiting)
+    }
+}
+
+// MARK: Reading
+
+extension DockerNetwork {
+    init(name: String, lease: LeaseVariables, daemonFile: String) throws {
+        self.init(name: name, lease: lease, usesNftables: try Self.usesNftables())
+        let version = try lease.ipv6Subnet == nil ? "" : Self.serverVersion()
+        ipv6Conditions = DockerIPv6.conditions(version: version, daemonFile: daemonFile)
+    }
+
+    /// The version of Docker's daemon, which need not be its client's.
+    static func serverVersion() throws -> String {
+        let answer = try ContainerRuntime.docker.run(["version", "--format", "{{.Server.Version}}"])
+        return String(answer.split(separator: "\n").last ?? "")
+    }
+
+    /// Docker 29 can work without iptables.
+    static func usesNftables() throws -> Bool {
+        let info = try ContainerRuntime.docker.run(["info", "--format", "{{json .}}"])
+        guard !info.contains("buildahVersion") else {
+            throw ControlError(.conflict, "`docker` is podman on this machine: run `leasectl network podman`")
+        }
+        if info.contains("\"Driver\":\"nftables") { return true }
+        guard let local = try? DockerEngine(limitSeconds: 60).firewall(), let daemon = local.daemon else {
+            return false
+        }
+        // A context may lead the client to another daemon than the local socket's.
+        return local.usesNftables && info.contains(daemon)
+    }
+
+    func inspect() throws -> ExistingNetwork? {
+        guard let found = try description() else { return nil }
+        let range = found["IPAM"]?["Config"]?.elements.first?["IPRange"]?.string ?? ""
+        var network = try existingNetwork(labels: found["Labels"], hasLowerHalf: range == lowerHalf?.description)
+        network.id = found["Id"]?.string ?? ""
+        let isUnprotected = found["Options"]?[Self.optionPrefix + "gateway_mode_ipv4"] == .string("nat-unprotected")
+        if isUnprotected != usesNftables { network.hasOutdatedOptions = true }
+        return network
+    }
+
+    /// Stopped containers still belong to a network that is gone. They remember its ID, and start in a new one only
+    /// after they were connected to it.
+    func containers(on existing: ExistingNetwork?) throws -> [AttachedContainer] {
+        var containers = try containerNames().map(container)
+        guard let existing, !containers.isEmpty else { return containers }
+        let question = ["inspect", "--format", "{{.HostConfig.NetworkMode}}"] + containers.map(\.name)
+        // The client's warnings come first.
+        let modes = try runtime.run(question).split(separator: "\n").suffix(containers.count)
+        for (index, mode) in modes.enumerated() {
+            containers[index].hasNetworkID = mode != name && existing.id.hasPrefix(mode)
+        }
+        guard containers.contains(where: \.hasNetworkID), try refusesStaleIDs() else { return containers }
+        for index in containers.indices { containers[index].isBound = containers[index].hasNetworkID }
+        return containers
+    }
+
+    /// Whether Docker connects a container to no network once its network's ID is gone (normalizeNetMode in dockerd).
+    private func refusesStaleIDs() throws -> Bool {
+        ProgramVersion(in: try Self.serverVersion()).map { $0 >= ProgramVersion(24, 0, 7) } ?? true
+    }
+
+    func sidecars(of containers: [NetworkBacklog.Container]) -> [NetworkBacklog.Container] {
+        let modes = containers.flatMap { ["container:\($0.id)", "container:\($0.name)"] }
+        guard !modes.isEmpty, let running = try? runtime.run(["ps", "--quiet"]) else { return [] }
+        let question = ["inspect", "--format", "{{.HostConfig.NetworkMode}} {{.Name}}"]
+        let answer = (try? runtime.run(question + running.split(separator: "\n").map(String.init))) ?? ""
+        return answer.split(separator: "\n").map { $0.split(separator: " /").map(String.init) }
+            .filter { $0.count == 2 && modes.contains($0[0]) }.map { backlogEntry(for: $0[1]) }
+    }
+
+    private func container(_ name: String) throws -> AttachedContainer {
+        let rest =
+            #"{{with .IPAMConfig}} fixed={{or (index . "IPv4Address") ""}}"#
+            + #" ip6={{or (index . "IPv6Address") ""}}{{end}}{{end}}"#
+        var container = AttachedContainer(name: name, words: try words(of: name, rest: rest))
+        // Docker does not know a MAC address that `restoreMAC` has set.
+        if let mac = link(of: container, "show")?.drop(while: { $0 != "link/ether" }).dropFirst().first {
+            container.mac = String(mac)
+        }
+        return container
+    }
+
+    /// Runs `ip link` on a container's interface in this network.
+    /// - Returns: the words of its output. Nil if it fails, or the container does not run.
+    private func link(of container: AttachedContainer, _ verb: String, _ more: String...) -> [Substring]? {
+        guard let address = container.address,
+            let answer = try? runtime.run(["inspect", "--format", "{{.State.Pid}}", container.name]),
+            let process = Int32(answer.prefix { !$0.isWhitespace }), process > 0
+        else { return nil }
+        func ip(_ words: [String]) -> [Substring]? {
+            let command = ["nsenter", "--target", "\(process)", "--net", "ip", "-oneline"] + words
+            guard let run = try? ChildProcess.run(command, limit: .seconds(5)), run.end == .exited(status: 0) else {
+                return nil
+            }
+            return run.output.split(separator: " ")
+        }
+        guard let device = ip(["address", "show", "to", "\(address)"])?.dropFirst().first else { return nil }
+        return ip(["link", verb, "dev", String(device)] + more)
+    }
+}
+
+// MARK: Applying
+
+extension DockerNetwork {
+    /// Docker leaves the bridge of a network that it could not create. If another leasectl has created the network
+    /// meanwhile, the bridge is in use.
+    func cleanUp() {
+        guard let bridge, (try? description() == nil) == true else { return }
+        guard var netlink = try? NetlinkSocket(), let link = try? netlink.link(named: bridge) else { return }
+        _ = try? netlink.commit([.deleteLink(index: link.index, name: bridge)])
+    }
+
+    func finish(reconnected: [AttachedContainer], options: GlobalOptions) -> [String] {
+        let forgotten = reconnected.filter(restoreMAC).map(\.name)
+        guard !forgotten.isEmpty else { return [] }
+        return [
+            "Docker gives \(forgotten.joined(separator: ", ")) another MAC address at the next start; "
+                + "recreate containers that need their --mac-address"
+        ]
+    }
+
+    /// Gives a running container its previous MAC address, for which `docker network connect` has no option.
+    /// - Returns: whether Docker has forgotten that address.
+    private func restoreMAC(of previous: AttachedContainer) -> Bool {
+        // Before release 28, Docker derives the MAC address from the IP address unless the user chose one.
+        let derived = previous.address.flatMap { MACAddress(bits: 0x0242 << 32 | UInt64($0.bits)) }?.description
+        guard let mac = previous.mac, mac != derived, let current = try? container(previous.name), current.mac != mac
+        else { return false }
+        if let address = current.address, link(of: current, "set", "address", mac) != nil {
+            _ = try? ChildProcess.run(["ip", "neighbour", "flush", "to", "\(address)"], limit: .seconds(5))
+        }
+        return true
+    }
+}

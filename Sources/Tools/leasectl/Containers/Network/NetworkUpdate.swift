@@ -1,0 +1,115 @@
+internal import ControlAPI
+internal import Glibc
+internal import Inspection
+internal import POSIX
+
+/// Applies a `NetworkPlan`, and stores what is left to do, so that the next run can go on after a failure.
+struct NetworkUpdate {
+    private let plan: NetworkPlan
+    private let network: any RuntimeNetwork
+    private let options: GlobalOptions
+    /// The steps that have not run yet.
+    private var steps: [NetworkStep]
+    private var unconnected: [AttachedContainer]
+    private var reconnected: [AttachedContainer] = []
+    private var backlog: NetworkBacklog
+    private var result: NetworkResult
+
+    private static let timeout = Duration.seconds(120)
+
+    init(_ plan: NetworkPlan, of network: any RuntimeNetwork, options: GlobalOptions) {
+        self.plan = plan
+        self.network = network
+        self.options = options
+        steps = plan.steps
+        unconnected = plan.unconnected
+        backlog = plan.backlog
+        result = plan.result
+    }
+
+    mutating func apply() throws -> NetworkOutcome {
+        try save()
+        defer { try? save() }
+        // An interruption between removing the old network and creating the new one would leave containers without any.
+        if steps.count > 1 { for number in [SIGINT, SIGTERM, SIGHUP] { signal(number, SIG_IGN) } }
+        do {
+            while !steps.isEmpty { try run(steps.removeFirst()) }
+        } catch {
+            network.cleanUp()
+            throw error
+        }
+        result.moved = reconnected.map(\.name)
+        backlog.network.remember(beside: options.database)
+        let lastNotes = network.finish(reconnected: reconnected, options: options)
+        options.enableNames(of: network.runtime, explains: result.state == .made)
+        let advice = backlog.recreationNotes(for: options.shell) + (plan.advice.map { [$0] } ?? [])
+        return NetworkOutcome(
+            result: result, notes: addressNotes + advice + lastNotes, hasUnconnected: !unconnected.isEmpty,
+            hasNextSteps: true)
+    }
+
+    private func save() throws {
+        try UnconnectedContainers(of: network, beside: options.database).replace(with: unconnected)
+        try? backlog.save(beside: options.database)
+    }
+
+    /// If a container cannot be connected, the others still are. Any other failure shows the remaining commands.
+    private mutating func run(_ step: NetworkStep) throws {
+        let (end, text) = try ChildProcess.run(step.arguments, limit: Self.timeout)
+        if end == .exited(status: 0) {
+            guard let container = step.container else { return }
+            reconnected.append(container)
+            return settle(container.name)
+        }
+        let reason = end.interruption(after: Self.timeout).map { "it \($0)" } ?? ContainerRuntime.reason(in: text)
+        if let container = step.container {
+            handleRefusal(of: container.name, in: step, reason: reason)
+        } else if let container = step.stoppable, reason.contains("is not connected") {
+            // Docker cannot disconnect a container in a restart loop while it waits to restart it.
+            let stop = NetworkStep(arguments: [network.runtime.program, "stop", container])
+            let start = NetworkStep(arguments: [network.runtime.program, "start", container])
+            steps = [stop, NetworkStep(arguments: step.arguments)] + steps + [start]
+        } else if step.ipv4Arguments != nil {
+            Console.note("\(network.runtime.rawValue) refuses the network with IPv6: \(reason)")
+            Console.note("the containers get only IPv4: \(network.ipv6Advice)")
+            network.cleanUp()
+            result.ipv6Subnet = nil
+            steps = ([step] + steps).map(\.withoutIPv6)
+        } else {
+            if plan.steps.count > 1 {
+                Console.note("run this again to continue; these commands remain, the first of which failed:")
+                Console.complain(([step] + steps).map { "    \($0.asShellText)\n" }.joined())
+            }
+            throw ControlError(.unhealthy, "\(step.arguments.prefix(3).joined(separator: " ")): \(reason)")
+        }
+    }
+
+    private mutating func handleRefusal(of container: String, in step: NetworkStep, reason: String) {
+        let isGone = reason.lowercased().contains("no such container")
+        let isConnected = reason.contains("already exists in network") || reason.contains("already connected")
+        if isGone || isConnected {
+            settle(container)
+        } else if reason.contains("matching network mode") {
+            // Docker refers to the previous network by its ID.
+            settle(container)
+            backlog.disconnected.append(network.backlogEntry(for: container).bound(if: true))
+            result.toRecreate.append(container)
+        } else {
+            Console.note("\(container) is without a network: \(reason); try `\(step.asShellText)`")
+        }
+    }
+
+    /// Records that a container needs no further attempt.
+    private mutating func settle(_ container: String) {
+        unconnected.removeAll { $0.name == container }
+        backlog.disconnected.removeAll { $0.name == container }
+    }
+
+    /// What has happened to the addresses of the reconnected containers.
+    private var addressNotes: [String] {
+        guard !reconnected.isEmpty else { return [] }
+        let names = reconnected.map(\.name).joined(separator: ", ")
+        guard plan.keepsAddresses else { return ["new addresses for \(names)"] }
+        return ["reconnected \(names)" + (result.state == .made ? "" : " with the same addresses")]
+    }
+}

@@ -93,7 +93,7 @@ extension Integration {
         }
 
         @Test(.repeated(by: .newestRuntimes), arguments: ContainerRuntime.Kind.chosen)
-        func `containers keep their addresses with another MTU, and their host parts in another subnet`(
+        func `fixed addresses stay with another MTU, and keep their host parts in another subnet`(
             kind: ContainerRuntime.Kind
         ) async throws {
             let node = try Lab(nodes: 1).nodes[0]
@@ -152,6 +152,10 @@ extension Integration {
                     if kind == .lxd, name == "first", subnet == 9 {
                         // The runtime's DHCP server chooses anew.
                         #expect(present.hasPrefix("10.244.9."))
+                    } else if kind == .docker, name == "third" {
+                        // It takes the free address below its own.
+                        #expect(present == "10.244.\(subnet).3")
+                        #expect(subnet == 9 || changed.errors.contains("new addresses for third\n"), "\(changed)")
                     } else {
                         #expect(present == address.replacing(".7.", with: ".\(subnet)."), "\(name) has \(present)")
                     }
@@ -162,6 +166,30 @@ extension Integration {
             guard kind != .lxd, !runtime.isPodman3 else { return }
             try runtime.mustRun(["start", "off"])
             #expect(try await runtime.address(of: "off") == "10.244.9.88")
+        }
+
+        @Test func `after its network was replaced, Docker starts the containers in any order`() async throws {
+            let node = try Lab(nodes: 1).nodes[0]
+            let docker = try await ContainerRuntime(.docker, on: node)
+            func fit(mtu: Int) throws {
+                try writeText("FLANNEL_SUBNET=10.244.7.1/24\nFLANNEL_MTU=\(mtu)\n", to: node.subnetFile)
+                _ = try docker.fitNetwork()
+            }
+            let options = ["--stop-timeout", "0"]
+            try await docker.start()
+            try docker.install()
+            try fit(mtu: 1_450)
+            for name in ["gap", "web"] { try docker.startContainer(name, options: options) }
+            try docker.mustRun(["rm", "--force", "gap"])
+            try fit(mtu: 1_400)
+            for name in ["second", "third"] { try docker.startContainer(name, options: options) }
+
+            for order in [["web", "second", "third"], ["third", "second", "web"]] {
+                try docker.stop()
+                try await docker.start()
+                for name in order { try docker.mustRun(["start", name]) }
+                #expect(try docker.run(in: "web", ["ping", "-c", "1", "-w", "5", "10.244.7.3"]).succeeded)
+            }
         }
 
         @Test(arguments: [(#"{"bridge": "none"}"#, ""), ("{}", "--bip=172.30.0.1/24")])

@@ -43,6 +43,16 @@ import Testing
         commands.split(separator: "\n").compactMap { $0.firstMatch(of: /network connect (.*)/)?.1 }
     }
 
+    // MARK: Docker
+
+    @Test func `an address that was not fixed is not fixed by the run that follows a failure`() throws {
+        try set("failing", "5")
+        #expect(try run("docker").status == 5)
+        try set("failing", "")
+        #expect(try run("docker").status == 0)
+        #expect(connections(in: read("changes")) == ["--ip 10.244.9.77 felt db", "--alias www felt web", "felt off"])
+    }
+
     // MARK: podman
 
     @Test func `podman 5 keeps the host part and the MAC address of each running container`() throws {

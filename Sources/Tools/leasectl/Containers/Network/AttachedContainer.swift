@@ -84,8 +84,8 @@ struct UnconnectedContainers {
         }
         let lines = containers.map { container in
             let addresses = [
-                container.address.map { "fixed=\($0)" }, container.mac.map { "mac=\($0)" },
-                container.ipv6Address.map { "ip6=\($0)" },
+                container.address.map { container.isFixed ? "fixed=\($0)" : "ip=\($0)" },
+                container.mac.map { "mac=\($0)" }, container.ipv6Address.map { "ip6=\($0)" },
             ]
             return ([container.name] + container.aliases + addresses.compactMap(\.self)).joined(separator: " ") + "\n"
         }

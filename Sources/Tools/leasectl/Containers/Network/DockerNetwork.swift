@@ -39,19 +39,14 @@ struct DockerNetwork: ReplaceableNetwork {
             + ["--opt", "com.docker.network.driver.mtu=\(mtu)"] + options.flatMap { ["--opt", Self.optionPrefix + $0] }
     }
 
-    /// An address that is asked for stays fixed, and its container cannot start while another one has it. Docker assigns
-    /// the lowest free address, so there is no need to ask for that one.
+    /// Docker keeps an address that is asked for, and its container cannot start while another one has it. So only fixed
+    /// addresses are asked for. The other containers then get the lowest free ones, in their previous order.
     func connecting(_ containers: [AttachedContainer]) -> [NetworkStep] {
-        var lowestFree = lease.gateway.advanced(by: 1)
-        let reservation = reservation(forContainers: containers.count)
-        return sorted(containers).filter { !$0.isBound }.map { container in
-            guard let address = container.address(in: lease) else { return connecting(container, options: []) }
-            guard !container.isFixed, address == lowestFree, reservation?.assigns(address) != false else {
-                return connecting(container, options: ["--ip", "\(address)"])
-            }
-            lowestFree = address.advanced(by: 1)
-            return connecting(container, options: [])
+        let ordered = sorted(containers).filter { !$0.isBound }
+        let fixed = ordered.filter(\.isFixed).map { container in
+            connecting(container, options: container.address(in: lease).map { ["--ip", "\($0)"] } ?? [])
         }
+        return fixed + ordered.filter { !$0.isFixed }.map { connecting($0, options: []) }
     }
 
     func changing(_ existing: ExistingNetwork, with containers: [AttachedContainer], waiting: [AttachedContainer])
@@ -170,6 +165,10 @@ extension DockerNetwork {
         guard let bridge, (try? description() == nil) == true else { return }
         guard var netlink = try? NetlinkSocket(), let link = try? netlink.link(named: bridge) else { return }
         _ = try? netlink.commit([.deleteLink(index: link.index, name: bridge)])
+    }
+
+    func hasKeptAddress(_ previous: AttachedContainer) -> Bool {
+        previous.address == nil || previous.isFixed || (try? container(previous.name))?.address == previous.address
     }
 
     func finish(reconnected: [AttachedContainer], options: GlobalOptions) -> [String] {

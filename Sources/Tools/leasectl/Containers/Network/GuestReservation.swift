@@ -33,11 +33,6 @@ struct GuestReservation {
         count >= (Int(subnet.last.bits - subnet.base.bits) + 1) * 3 / 8
     }
 
-    /// Whether Docker assigns this address without being asked for it. Some releases skip the last one of a range.
-    func assigns(_ address: IPv4Address) -> Bool {
-        method != .lowerHalf || address.bits - subnet.base.bits < (subnet.last.bits - subnet.base.bits) / 2
-    }
-
     /// The arguments for the runtime's command.
     /// - Parameter kept: the addresses of containers. Those within the block stay theirs.
     func options(besides kept: [IPv4Address]) -> [String] {

@@ -23,7 +23,7 @@ struct NetworkPlan {
     private(set) var backlog: NetworkBacklog
     /// The containers that are without a network until a step connects them.
     private(set) var unconnected: [AttachedContainer]
-    /// Whether the subnet is the same as before, and the runtime lets the containers keep their addresses.
+    /// Whether the subnet is the same as before, so that containers can keep their addresses.
     private(set) var keepsAddresses = false
 
     init(for network: some RuntimeNetwork, _ facts: NetworkFacts, _ request: Request = Request()) {

@@ -107,9 +107,12 @@ struct NetworkUpdate {
 
     /// What has happened to the addresses of the reconnected containers.
     private var addressNotes: [String] {
-        guard !reconnected.isEmpty else { return [] }
-        let names = reconnected.map(\.name).joined(separator: ", ")
-        guard plan.keepsAddresses else { return ["new addresses for \(names)"] }
-        return ["reconnected \(names)" + (result.state == .made ? "" : " with the same addresses")]
+        let kept = reconnected.filter { plan.keepsAddresses && network.hasKeptAddress($0) }.map(\.name)
+        let renumbered = result.moved.filter { !kept.contains($0) }
+        let same = result.state == .made ? "" : " with the same addresses"
+        var notes: [String] = []
+        if !kept.isEmpty { notes.append("reconnected \(kept.joined(separator: ", "))\(same)") }
+        if !renumbered.isEmpty { notes.append("new addresses for \(renumbered.joined(separator: ", "))") }
+        return notes
     }
 }

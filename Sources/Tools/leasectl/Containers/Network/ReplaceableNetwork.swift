@@ -90,7 +90,7 @@ extension ReplaceableNetwork {
             NetworkStep(arguments: command + ["disconnect", "--force", name, $0.name], stoppable: $0.name)
         }
         steps += [NetworkStep(arguments: command + ["rm", name]), creating(for: containers + others)]
-        steps += connecting(containers) + connecting(others)
+        steps += connecting(containers + others)
         return NetworkChange(steps: steps, unconnected: others + containers)
     }
 

@@ -44,6 +44,8 @@ protocol RuntimeNetwork {
 
     /// Removes what a failed command has left behind.
     func cleanUp()
+    /// Whether a container that was reconnected to the same subnet has its previous address.
+    func hasKeptAddress(_ previous: AttachedContainer) -> Bool
     /// Does what the runtime has no command for, after the last step.
     /// - Returns: notes for the operator.
     func finish(reconnected: [AttachedContainer], options: GlobalOptions) -> [String]
@@ -54,6 +56,7 @@ extension RuntimeNetwork {
     var ipv6Advice: String { "enable IPv6 for \(runtime.rawValue), and run this again with --force" }
     func sidecars(of containers: [NetworkBacklog.Container]) -> [NetworkBacklog.Container] { [] }
     func cleanUp() {}
+    func hasKeptAddress(_ previous: AttachedContainer) -> Bool { true }
 
     /// The IPv6 subnet that the network gets.
     var ipv6Subnet: AnyIPBlock? { ipv6Obstacle == nil ? lease.ipv6Subnet : nil }

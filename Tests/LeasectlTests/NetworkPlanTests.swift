@@ -1,0 +1,47 @@
+import Addressing
+import ControlAPI
+import Inspection
+import Testing
+
+@testable import leasectl
+
+/// What `leasectl network docker` plans for a machine with the subnet 10.244.7.0/24.
+@Suite struct NetworkPlanTests {
+    private func network(_ settings: String = "") throws -> DockerNetwork {
+        let text = "FLANNEL_SUBNET=10.244.7.1/24\nFLANNEL_MTU=1450\nFLANNEL_IPMASQ=true\n\(settings)\n"
+        return DockerNetwork(name: "felt", lease: try LeaseVariables(subnetFile: text, path: "subnet.env"))
+    }
+
+    /// - Parameter label: nil if the network is missing.
+    private func facts(label: String? = "10.244.7.1/24 mtu 1450 nat false", _ containers: AttachedContainer...) throws
+        -> NetworkFacts
+    {
+        var facts = NetworkFacts(existing: try label.map { try ExistingNetwork(label: $0, of: network()) })
+        facts.containers = containers
+        for name in containers.map(\.name) { facts.entries[name] = .init(name: name, inspected: nil) }
+        return facts
+    }
+
+    private func container(_ name: String, _ words: Substring..., isBound: Bool = false) -> AttachedContainer {
+        var container = AttachedContainer(name: name, words: words)
+        container.hasNetworkID = isBound
+        container.isBound = isBound
+        return container
+    }
+
+    private func connections(of plan: NetworkPlan) -> [String] {
+        plan.steps.filter { $0.container != nil }.map { $0.arguments.dropFirst(3).joined(separator: " ") }
+    }
+
+    @Test func `only fixed addresses are asked for, and they come before the others`() throws {
+        var facts = try facts(
+            container("off"), container("high", "ip=10.244.7.9"), container("low", "ip=10.244.7.4"),
+            container("db", "fixed=10.244.7.77"))
+        facts.waiting = [container("left", "fixed=10.244.7.2"), container("between", "ip=10.244.7.6")]
+        #expect(
+            connections(of: NetworkPlan(for: try network("FLANNEL_MTU=1400"), facts)) == [
+                "--ip 10.244.7.2 felt left", "--ip 10.244.7.77 felt db", "felt low", "felt between", "felt high",
+                "felt off",
+            ])
+    }
+}

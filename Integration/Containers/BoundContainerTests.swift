@@ -71,6 +71,42 @@ extension Integration {
             try await lab.nodes[1].expectProblems([], on: node)
         }
 
+        @Test func `status warns while nobody masquerades for a kept network, and its command lasts`() async throws {
+            func restartFeltd(masquerading: Bool) async throws {
+                try node.stop()
+                node.options.extra = ["--ip-masq=\(masquerading)"]
+                try await node.bringUp()
+                try await waitUntil("subnet.env has changed", readText(node.subnetFile)) {
+                    $0.contains("FLANNEL_IPMASQ=\(masquerading)")
+                }
+            }
+            func reachesLAN(_ container: String) throws -> Bool {
+                try docker.run(in: container, ["ping", "-c", "1", "-w", "2", "192.168.50.254"]).succeeded
+            }
+            try await restartFeltd(masquerading: true)
+            // Docker still masquerades too, which harms nobody.
+            let replacement = try #require(docker.fitNetwork().errors.firstMatch(of: /To replace it, run: (.*)/)).1
+            try await lab.nodes[1].expectProblems([], on: node)
+            try docker.machine.mustRun(["sh", "-euc", String(replacement)])
+            #expect(try reachesLAN(web))
+
+            try await restartFeltd(masquerading: false)
+            #expect(try docker.fitNetwork().output.contains(" unchanged"))
+            #expect(try !reachesLAN(web))
+            try await lab.nodes[1].expectProblems([.networkMasquerade], on: node)
+            #expect(try node.leasectl.must("status").output.contains("--force-recreate --no-deps web"))
+            try await docker.fix("network-masquerade", packets: .among([lab.nodes[1]]))
+
+            for order in [[web, "plain"], ["plain", web]] {
+                try docker.mustRun(["kill", "plain"])
+                try docker.stop()
+                try await docker.start()
+                for container in order { try docker.mustRun(["start", container]) }
+                for container in order { #expect(try reachesLAN(container)) }
+            }
+            try await lab.nodes[1].expectProblems([], on: node)
+        }
+
         @Test func `after a change of the subnet, status fails until the service is recreated or stopped`() async throws
         {
             let moved = try await moveSubnet()

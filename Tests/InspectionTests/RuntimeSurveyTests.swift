@@ -34,6 +34,7 @@ import Testing
             network: try IPv4Block(parsing: "10.77.0.0/16"), instance: .unnamed, database: database)
         survey.ownSubnet = subnet
         survey.root = root
+        survey.runDirectory = root
         var facts = MachineFacts()
         try survey.readKernel(into: &facts)
         return facts
@@ -118,6 +119,33 @@ import Testing
             #expect(try survey().problems.contains(.composePoolCovered))
             try shell("ip route delete 10.0.0.0/8")
             #expect(try survey().coveredPool == nil)
+        }
+    }
+
+    @Test func `a network that an earlier release has kept is still reported, with a way to a fresh command`() throws {
+        let recorded = Files.parent(of: Files.parent(of: #filePath)) + "/Recorded/efae8c87/network-backlog"
+        try Files.write(Files.read(recorded), to: root + "/network-backlog")
+        try write("FLANNEL_MTU=1400\nFLANNEL_IPMASQ=false\n", to: "/subnet.env")
+        try inPrivateNamespace {
+            try addBridge("felt0", "10.77.3.1/24")
+            let fix = try #require(try survey().oversizedNetwork?.fix).text(for: OperatorShell())
+            #expect(fix.hasPrefix("leasectl network docker --name felt --force && docker compose -p blog "))
+            #expect(fix.hasSuffix("have changed, `leasectl network docker --name felt` prints a fresh command"))
+            #expect(try survey().unmasqueradedNetwork == nil)
+        }
+    }
+
+    @Test(arguments: [false, true], [false, true])
+    func `a kept network is reported only if neither Docker nor feltd masquerades`(docker: Bool, feltd: Bool) throws {
+        var backlog = NetworkBacklog(network: MadeNetwork(runtime: "docker", name: "felt"))
+        backlog.keptFor = [.init(name: "web", inspected: nil)]
+        backlog.keptWithoutNAT = docker ? nil : true
+        try backlog.save(beside: database)
+        try write("FLANNEL_IPMASQ=\(feltd)\n", to: "/subnet.env")
+        try inPrivateNamespace {
+            #expect(try survey().unmasqueradedNetwork == nil)
+            try addBridge("felt0", "10.77.3.1/24")
+            #expect(try survey().problems.contains(.networkMasquerade) == (!docker && !feltd))
         }
     }
 

@@ -44,4 +44,20 @@ import Testing
                 "felt off",
             ])
     }
+
+    @Test(arguments: [false, true])
+    func `a network that stays for a bound container is recorded with its masquerading`(masquerades: Bool) throws {
+        let facts = try facts(label: "10.244.7.1/24 mtu 1450 nat \(masquerades)", container("web", isBound: true))
+        let plan = NetworkPlan(for: try network("FLANNEL_IPMASQ=\(masquerades)"), facts)
+        #expect(plan.steps == [])
+        #expect(plan.result.keptFor == ["web"])
+        #expect(plan.backlog.keptWithoutNAT == (masquerades ? nil : true))
+    }
+
+    @Test func `a second run replaces the containers for which the network stays`() throws {
+        for name in ["retired", "new"] {
+            let plan = NetworkPlan(for: try network("FLANNEL_MTU=1400"), try facts(container(name, isBound: true)))
+            #expect(plan.backlog.keptFor.map(\.name) == [name])
+        }
+    }
 }

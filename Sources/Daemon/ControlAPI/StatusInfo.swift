@@ -194,9 +194,10 @@ package struct StatusInfo: Codable, Hashable, Sendable {
     package var guests: GuestsInfo?
     /// The codes of its problems. Nil from an older daemon.
     package var codes: ProblemList?
-    /// The details of `containers-disconnected` and `network-mtu`. Nil without that problem.
+    /// The details of `containers-disconnected`, `network-mtu` and `network-masquerade`. Nil without that problem.
     package var disconnectedContainers: ContainerRepair?
     package var oversizedNetwork: ContainerRepair?
+    package var unmasqueradedNetwork: ContainerRepair?
     /// Counters by name.
     package var gossip: [String: UInt64]
 

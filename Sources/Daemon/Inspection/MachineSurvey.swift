@@ -169,15 +169,15 @@ package struct MachineSurvey: Sendable {
         guard let backlog = NetworkBacklog(beside: database) else { return }
         let disconnected = backlog.runningOutside(subnet)
         if !disconnected.isEmpty { facts.disconnectedContainers = backlog.reconnection(of: disconnected) }
-        guard !backlog.keptFor.isEmpty, let runDirectory else { return }
-        let name = backlog.network.name
+        let bridge = MadeNetwork.dockerBridge(of: backlog.network.name)
+        guard !backlog.keptFor.isEmpty, let runDirectory, links.contains(where: { $0.name == bridge }) else { return }
         let lease = EnvironmentFile.variables(in: Self.text(runDirectory + "/subnet.env"))
-        guard let mtu = lease["FLANNEL_MTU"].flatMap({ UInt32($0) }), let kept = backlog.keptMTU, kept > mtu,
-            links.contains(where: { $0.name == MadeNetwork.dockerBridge(of: name) })
-        else { return }
-        facts.oversizedNetwork = ContainerRepair(
-            what: "\(name) has the MTU \(kept) instead of \(mtu); Docker would not reconnect \(backlog.keptFor.titles)",
-            fix: backlog.replacement)
+        if let mtu = lease["FLANNEL_MTU"].flatMap({ UInt32($0) }), let kept = backlog.keptMTU, kept > mtu {
+            facts.oversizedNetwork = backlog.replacement(because: "has the MTU \(kept) instead of \(mtu)")
+        }
+        if backlog.keptWithoutNAT == true, lease["FLANNEL_IPMASQ"] == "false" {
+            facts.unmasqueradedNetwork = backlog.replacement(because: "leaves masquerading to feltd, where it is off")
+        }
     }
 
     private func coveredPool(_ subnet: IPv4Block, _ links: [Link]) -> MachineFacts.CoveredPool? {

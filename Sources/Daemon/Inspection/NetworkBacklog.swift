@@ -31,6 +31,8 @@ package struct NetworkBacklog: Codable, Equatable, Sendable {
     package var keptFor: [Container] = []
     /// The MTU of that network. A bridge without ports does not show it.
     package var keptMTU: UInt32?
+    /// True if that network leaves masquerading to feltd.
+    package var keptWithoutNAT: Bool?
 
     package init(network: MadeNetwork) { self.network = network }
 
@@ -77,6 +79,13 @@ package struct NetworkBacklog: Codable, Equatable, Sendable {
 
     /// Replaces the network that was kept.
     package var replacement: Fix { Self.recreating(keptFor, after: "\(network.command) --force") }
+
+    /// The same for `status`, which cannot tell whether the list of containers still holds.
+    func replacement(because fault: String) -> ContainerRepair {
+        ContainerRepair(
+            what: "\(network.name) \(fault); Docker would not reconnect \(keptFor.titles)",
+            fix: replacement.noting("if projects have changed, `\(network.command)` prints a fresh command"))
+    }
 
     private static func recreating(_ containers: [Container], after first: Wording?) -> Fix {
         let plain = containers.filter { $0.service == nil }.map(\.name)

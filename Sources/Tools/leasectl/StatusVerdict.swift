@@ -105,6 +105,7 @@ struct StatusVerdict {
         case .departed: problem.fix
         case .containersDisconnected: status.disconnectedContainers?.fix
         case .networkMTU: status.oversizedNetwork?.fix
+        case .networkMasquerade: status.unmasqueradedNetwork?.fix
         default: problem.hasCheck ? .doctor : problem.fix
         }
     }
@@ -122,6 +123,7 @@ struct StatusVerdict {
             case .overBudget: [status.uplink?.excess?.words]
             case .containersDisconnected: [status.disconnectedContainers?.what]
             case .networkMTU: [status.oversizedNetwork?.what]
+            case .networkMasquerade: [status.unmasqueradedNetwork?.what]
             case .guestsUnserved: [guests?.problem]
             case .guestSuspended: [guests.map { "suspended after a restore: \($0.suspended.listed(8))" }]
             case .clientOutdated: [guests.map { "these need a new configuration: \($0.outdatedClients.listed(8))" }]

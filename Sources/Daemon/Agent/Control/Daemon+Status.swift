@@ -24,6 +24,7 @@ extension Daemon {
         if !edited.isEmpty { status.settingWarnings = (status.settingWarnings ?? []) + edited }
         status.disconnectedContainers = facts.disconnectedContainers
         status.oversizedNetwork = facts.oversizedNetwork
+        status.unmasqueradedNetwork = facts.unmasqueradedNetwork
         facts.status = status
         facts.ownAddresses = (gossip.ledger?.own ?? context.firstRecord).endpoints.map(\.address)
         status.codes = ProblemList(facts.problems)

@@ -296,6 +296,10 @@ extension Problem {
     package static let networkMTU = Problem(
         "network-mtu", .report(55, .warning), "has kept a Docker network whose MTU is too large",
         fix: .byHand("`leasectl network docker --force`, then recreate the containers that it lists"))
+    package static let networkMasquerade = Problem(
+        "network-masquerade", .report(56, .warning),
+        "has kept a Docker network whose containers cannot reach the Internet",
+        fix: networkMTU.fix)
     package static let containersCut = Problem(
         "containers-cut", .report(30, .failure),
         "has no route to its containers: their bridge is down or gone, or has lost its address or its route",
@@ -471,6 +475,6 @@ extension Problem {
         .namesLabelShared, .notSparing, .meteredEarlierRelease, .meteredPeerBusy, .guests, .guestsUnserved,
         .guestSuspended, .clientOutdated, .deviceSilent, .deviceMoved, .deviceUnforwarded, .guestAddressTaken,
         .deviceBlocked, .overBudget,
-        .namesServiceShared, .composePoolCovered, .containersDisconnected, .networkMTU,
+        .namesServiceShared, .composePoolCovered, .containersDisconnected, .networkMTU, .networkMasquerade,
     ]
 }

@@ -138,6 +138,8 @@ package struct MachineFacts: Sendable {
     package var disconnectedContainers: ContainerRepair?
     /// A network that `leasectl network` has kept, although its MTU is too large.
     package var oversizedNetwork: ContainerRepair?
+    /// A network that it has kept, although neither Docker nor feltd masquerades for it.
+    package var unmasqueradedNetwork: ContainerRepair?
 
     // MARK: The store's file system
 

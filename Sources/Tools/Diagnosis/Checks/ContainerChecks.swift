@@ -18,7 +18,10 @@ enum ContainerChecks {
         let oversized = facts.evidence(of: Detectors.networkMTU).map {
             Finding(.networkMTU, what: $0.what.shown, why: "Its containers' largest packets may be lost.", fix: $0.fix)
         }
-        return disconnected + oversized
+        let unmasqueraded = facts.evidence(of: Detectors.networkMasquerade).map {
+            Finding(.networkMasquerade, what: $0.what.shown, why: "Its containers reach only the cluster.", fix: $0.fix)
+        }
+        return disconnected + oversized + unmasqueraded
     }
 
     /// `OverlapChecks` finds the bridges with another subnet of the cluster's own network.

@@ -80,6 +80,7 @@ struct NetworkPlan {
         if keepsSubnet, !bound.isEmpty, !request.isForced {
             backlog.keptFor = facts.backlogEntries(for: bound)
             backlog.keptMTU = existing.mtu
+            backlog.keptWithoutNAT = existing.masquerades ? nil : true
             result.keptFor = bound.map(\.name)
             if !existing.hasIPv6 { result.ipv6Subnet = nil }
             notes.append(

@@ -130,6 +130,7 @@ struct ExistingNetwork {
 
     var mtu: UInt32? { label.split(separator: " ").dropFirst(2).first.flatMap { UInt32($0) } }
     var hasIPv6: Bool { label.contains(" ipv6 ") && !wasRefusedIPv6 }
+    var masquerades: Bool { label.contains(" nat true") }
     var sparesGuests: Bool { label.hasSuffix(Self.guestMark) }
 
     func hasSubnet(of lease: LeaseVariables) -> Bool {

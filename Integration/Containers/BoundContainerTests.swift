@@ -130,6 +130,18 @@ extension Integration {
             try await lab.nodes[1].expectProblems([.containersDisconnected], on: node)
         }
 
+        @Test func `after a prune, the printed command lets a stopped service start again`() async throws {
+            try docker.mustRun(["kill", web, "plain"])
+            try docker.mustRun(["network", "prune", "--force"])
+            let made = try docker.machine.run(["leasectl", "network", "docker"])
+            #expect(made.status == .exited(5), "\(made)")
+            #expect(made.errors.contains("reconnected plain\n"), "\(made)")
+            let recreation = try #require(made.errors.firstMatch(of: /a new network: (.*)/)).1
+            try docker.machine.mustRun(["sh", "-euc", String(recreation)])
+            try docker.mustRun(["start", web, "plain"])
+            for container in [web, "plain"] { try await expectReached(container) }
+        }
+
         @Test func `the printed command keeps replicas, and recreates a sidecar with its service`() async throws {
             let file = """
                 services:

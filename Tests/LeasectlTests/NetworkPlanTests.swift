@@ -54,6 +54,14 @@ import Testing
         #expect(plan.backlog.keptWithoutNAT == (masquerades ? nil : true))
     }
 
+    @Test func `a bound container of a pruned network is to be recreated, and the others are connected`() throws {
+        let plan = NetworkPlan(
+            for: try network(), try facts(label: nil, container("web", isBound: true), container("db")))
+        #expect(connections(of: plan) == ["felt db"])
+        #expect(plan.result.toRecreate == ["web"])
+        #expect(plan.backlog.disconnected.filter(\.isBound).map(\.name) == ["web"])
+    }
+
     @Test func `a second run replaces the containers for which the network stays`() throws {
         for name in ["retired", "new"] {
             let plan = NetworkPlan(for: try network("FLANNEL_MTU=1400"), try facts(container(name, isBound: true)))

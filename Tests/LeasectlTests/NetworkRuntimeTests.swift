@@ -53,6 +53,22 @@ import Testing
         #expect(connections(in: read("changes")) == ["--ip 10.244.9.77 felt db", "--alias www felt web", "felt off"])
     }
 
+    @Test(arguments: [
+        ("26.1.5", "3da41168385b", true), ("24.0.6", "3da41168385b", false), ("26.1.5", "felt", false),
+        ("26.1.5", "9b5f951920f9", false), ("26.1.5", "shop_default", false), ("26.1.5", "db", false),
+    ])
+    func `after a prune, a container is bound only by an ID that Docker would refuse`(
+        version: String, mode: String, isBound: Bool
+    ) throws {
+        unlink("\(folder)/label")
+        try set("version", version)
+        try set("mode-off", mode)
+        let made = try run("docker")
+        #expect(made.status == (isBound ? 5 : 0), "\(made)")
+        #expect(made.errors.contains("recreate off") == isBound, "\(made)")
+        #expect(connections(in: read("changes")).contains("felt off") == !isBound)
+    }
+
     // MARK: podman
 
     @Test func `podman 5 keeps the host part and the MAC address of each running container`() throws {

@@ -99,16 +99,26 @@ extension DockerNetwork {
     /// after they were connected to it.
     func containers(on existing: ExistingNetwork?) throws -> [AttachedContainer] {
         var containers = try containerNames().map(container)
-        guard let existing, !containers.isEmpty else { return containers }
+        guard !containers.isEmpty else { return [] }
         let question = ["inspect", "--format", "{{.HostConfig.NetworkMode}}"] + containers.map(\.name)
         // The client's warnings come first.
         let modes = try runtime.run(question).split(separator: "\n").suffix(containers.count)
-        for (index, mode) in modes.enumerated() {
-            containers[index].hasNetworkID = mode != name && existing.id.hasPrefix(mode)
+        let networks =
+            try existing == nil ? runtime.run(["network", "ls", "--no-trunc", "--format={{.ID}} {{.Name}}"]) : ""
+        for (index, mode) in modes.enumerated() where mode != name {
+            containers[index].hasNetworkID = existing?.id.hasPrefix(mode) ?? Self.isStaleID(mode, among: networks)
         }
         guard containers.contains(where: \.hasNetworkID), try refusesStaleIDs() else { return containers }
         for index in containers.indices { containers[index].isBound = containers[index].hasNetworkID }
         return containers
+    }
+
+    /// Whether a container's network mode is the ID of a network that is gone.
+    /// - Parameter networks: the IDs and names of Docker's networks.
+    static func isStaleID(_ mode: Substring, among networks: String) -> Bool {
+        // A shorter word, such as "db", is more likely a name.
+        let isID = mode.count >= 12 && mode.allSatisfy(\.isHexDigit)
+        return isID && !networks.split(whereSeparator: \.isWhitespace).contains { $0.hasPrefix(mode) }
     }
 
     /// Whether Docker connects a container to no network once its network's ID is gone (normalizeNetMode in dockerd).

@@ -207,6 +207,24 @@ extension Integration {
             #expect(try docker.machine.mustRun(["cat", "/etc/docker/daemon.json.before-felt"]).lines == [file])
         }
 
+        @Test func `a run without flags keeps the pool in the file that dockerd reads`() async throws {
+            let node = try Lab(nodes: 1).nodes[0]
+            try await node.bringUp()
+            let docker = try await ContainerRuntime(.docker, on: node)
+            let file = "\(node.folder)/daemon.json"
+            try writeText("{}", to: file)
+            try await docker.start(script: "exec dockerd --config-file=\(file)")
+            let other = try docker.machine.run([
+                "leasectl", "network", "docker", "--compose", "--daemon-file=/run/other",
+            ])
+            #expect(other.errors.contains("dockerd reads"), "\(other)")
+            _ = try docker.fitNetwork(["--compose", "--daemon-file", file])
+            try docker.stop()
+            try await docker.start(script: "exec dockerd --config-file=\(file)")
+            #expect(try docker.fitNetwork().output.contains(" unchanged"))
+            try docker.mustRun(["network", "create", "shop_default"])
+        }
+
         @Test func `Docker's default bridge uses the subnet with the options that leasectl prints`() async throws {
             let block = try #require(DocumentationBlock.labelled("docker").first)
             try await expectConnectedByDocker { docker in

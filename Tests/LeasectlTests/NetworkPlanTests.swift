@@ -62,6 +62,22 @@ import Testing
         #expect(plan.backlog.disconnected.filter(\.isBound).map(\.name) == ["web"])
     }
 
+    /// Only /etc/passwd exists, and /etc/../etc/passwd is another path to it.
+    @Test(arguments: [
+        ("dockerd --config-file=/snap/daemon.json", "/etc/passwd", false, "/snap/daemon.json"),
+        ("dockerd --config-file /etc/passwd", "/etc/../etc/passwd", true, "/etc/../etc/passwd"),
+        ("dockerd --config-file daemon.json", "/etc/passwd", true, "/etc/passwd"),
+        ("", "/etc/passwd", true, "/etc/passwd"), ("dockerd", "/etc/passwd", false, "/etc/passwd"),
+        ("dockerd", "/etc/passwd", true, "/etc/docker/daemon.json"),
+        ("", "/gone.json", false, "/etc/docker/daemon.json"),
+    ])
+    func `without the flag, the file is dockerd's, else the recorded one, else the usual one`(
+        command: String, recorded: String, isForCompose: Bool, expected: String
+    ) {
+        let dockerd = DockerCommandLine(Array(command.replacing(" ", with: "\0").utf8))
+        #expect(dockerd.daemonFile(recorded: recorded, isForCompose: isForCompose) == expected)
+    }
+
     @Test func `a second run replaces the containers for which the network stays`() throws {
         for name in ["retired", "new"] {
             let plan = NetworkPlan(for: try network("FLANNEL_MTU=1400"), try facts(container(name, isBound: true)))

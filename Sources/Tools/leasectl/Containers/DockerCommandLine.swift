@@ -1,4 +1,5 @@
 internal import Diagnosis
+internal import Inspection
 internal import POSIX
 
 /// The options of the running dockerd. It does not start if its file has one of them, too.
@@ -6,8 +7,10 @@ struct DockerCommandLine {
     private let words: [Substring]
 
     /// Empty if no dockerd runs in this network namespace.
-    init() {
-        let bytes = DockerEngine.process.flatMap { try? Files.read("/proc/\($0)/cmdline") } ?? []
+    init() { self.init(DockerEngine.process.flatMap { try? Files.read("/proc/\($0)/cmdline") } ?? []) }
+
+    /// - Parameter bytes: the words, each followed by a zero.
+    init(_ bytes: [UInt8]) {
         words = String(decoding: bytes, as: UTF8.self).split(separator: "\0").flatMap { word -> [Substring] in
             guard word.hasPrefix("-b") else { return word.split(separator: "=", maxSplits: 1) }
             return ["--bridge"] + word.dropFirst(2).split(separator: "=")
@@ -17,5 +20,20 @@ struct DockerCommandLine {
     /// The value of an option, by its long name.
     subscript(option: String) -> String? {
         words.lastIndex(of: Substring(option)).map { String(words.dropFirst($0 + 1).first ?? "") }
+    }
+
+    /// Docker's configuration, unless the user names it.
+    /// - Parameters:
+    ///   - recorded: the file that the last run with --compose has edited.
+    ///   - isForCompose: whether --compose is given again.
+    func daemonFile(recorded: String, isForCompose: Bool) -> String {
+        let given = self["--config-file"]
+        if let given, given.hasPrefix("/") {
+            // The recorded path may be a link that outlasts the file's place, as a snap's `current` does.
+            return Files.resolved(recorded) == Files.resolved(given) ? recorded : given
+        }
+        // After a mistyped --daemon-file or a move from the snap, dockerd will never read the recorded file.
+        let correctsRecord = isForCompose && !words.isEmpty && given == nil
+        return Files.exists(recorded) && !correctsRecord ? recorded : ComposePool.usualDaemonFile
     }
 }

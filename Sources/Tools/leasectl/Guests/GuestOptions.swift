@@ -40,7 +40,8 @@ struct GuestOptions: ParsableArguments {
         else { return nil }
         // feltd has yet to write the block into the file.
         lease.guests = lease.subnet.guestBlock
-        let network = try? runtime.network(named: made.name, lease: lease, daemonFile: ComposePool.usualDaemonFile)
+        let daemonFile = runtime.daemonFile(beside: options.database)
+        let network = try? runtime.network(named: made.name, lease: lease, daemonFile: daemonFile)
         guard let network, network.presence(of: try? network.inspect()) == .improvable else { return nil }
         return "The network \(made.name) spares it only after `leasectl network \(made.runtime) --name \(made.name)`, "
             + "which reconnects its containers"

@@ -36,8 +36,11 @@ struct NetworkCommand: ParsableCommand {
     var subnetFile: String?
     @Flag(help: "Docker only: configure subnets for all Compose projects in daemon.json.")
     var compose = false
-    @Option(help: ArgumentHelp("Docker's configuration, for --compose.", valueName: "file"))
-    var daemonFile = ComposePool.usualDaemonFile
+    @Option(
+        help: ArgumentHelp(
+            "Docker's configuration, for --compose (default: dockerd's --config-file, the file of the last run, or "
+                + "\(ComposePool.usualDaemonFile)).", valueName: "file"))
+    var daemonFile: String?
     @Flag(name: [.long, .customLong("print")], help: "Only print what would be done.")
     var dryRun = false
     @Flag(help: "Replace an outdated network even if containers must then be recreated, and try IPv6 again.")
@@ -59,12 +62,14 @@ struct NetworkCommand: ParsableCommand {
     func run() throws {
         // Two concurrent runs would each mistake the other's bridge for a leftover.
         if !dryRun { lock(in: Files.parent(of: options.database)) }
+        let daemonFile = daemonFile ?? runtime.daemonFile(beside: options.database, isForCompose: compose)
         var lease = try readLease()
         var outcome: NetworkOutcome?
         for _ in 0..<Self.maxRounds {
             let setup = ComposeSetup(lease: lease, daemonFile: daemonFile, options: options)
             let isForCompose = try compose || runtime == .docker && setup.isInUse()
-            guard let latest = try isForCompose ? setup.run(dryRun: dryRun) : fitNetwork(to: lease) else { return }
+            let latest = try isForCompose ? setup.run(dryRun: dryRun) : fitNetwork(to: lease, daemonFile: daemonFile)
+            guard let latest else { return }
             let all = outcome.map(latest.following) ?? latest
             // systemd does not watch the file while felt-network@ runs, so nothing else would apply a change.
             guard let current = try? readLease(), current != lease else { return try finish(all) }
@@ -88,7 +93,7 @@ struct NetworkCommand: ParsableCommand {
 
     /// Creates or changes the runtime's network.
     /// - Returns: nil for a dry run.
-    private func fitNetwork(to lease: LeaseVariables) throws -> NetworkOutcome? {
+    private func fitNetwork(to lease: LeaseVariables, daemonFile: String) throws -> NetworkOutcome? {
         let name = name ?? options.instance.name.map { "felt-\($0)" } ?? runtime.usualNetwork
         let network = try runtime.network(named: name, lease: lease, daemonFile: daemonFile)
         if lease.ipv6Subnet != nil, let obstacle = network.ipv6Obstacle {

@@ -80,6 +80,13 @@ extension RuntimeNetwork {
 }
 
 extension ContainerRuntime {
+    /// Docker's configuration, unless the user names it.
+    func daemonFile(beside database: String, isForCompose: Bool = false) -> String {
+        guard self == .docker else { return ComposePool.usualDaemonFile }
+        let recorded = ComposePool(beside: database).daemonFile
+        return DockerCommandLine().daemonFile(recorded: recorded, isForCompose: isForCompose)
+    }
+
     /// Asks the runtime what it can do.
     func network(named name: String, lease: LeaseVariables, daemonFile: String) throws -> any RuntimeNetwork {
         switch self {

@@ -124,6 +124,13 @@ extension Integration {
             let redis = try await back.docker.address(of: "blog-cache-1")
             let ping = try front.paste("docker run --rm my-blog redis-cli -h \(redis) ping")
             #expect(ping.lines == ["PONG"])
+            #expect(try !front.paste("leasectl names").lines.contains { $0.hasPrefix("cache ") })
+
+            let subnet = try back.node.subnetEnv().subnet
+            try back.paste("leasectl move --force --wait")
+            try await waitUntil("subnet.env has another subnet", back.node.subnetEnv().subnet) { $0 != subnet }
+            try back.paste("leasectl network docker")
+            try await expectVisitIsCounted()
 
             try compose("docker compose --profile back down --timeout 0", on: back)
             try compose(Step.startBack.text, on: front)

@@ -171,9 +171,11 @@ extension Integration {
         @Test func `after its network was replaced, Docker starts the containers in any order`() async throws {
             let node = try Lab(nodes: 1).nodes[0]
             let docker = try await ContainerRuntime(.docker, on: node)
-            func fit(mtu: Int) throws {
-                try writeText("FLANNEL_SUBNET=10.244.7.1/24\nFLANNEL_MTU=\(mtu)\n", to: node.subnetFile)
-                _ = try docker.fitNetwork()
+            @discardableResult func fit(mtu: Int) throws -> Command {
+                try writeText(
+                    "FLANNEL_NETWORK=10.244.0.0/16\nFLANNEL_SUBNET=10.244.7.1/24\nFLANNEL_MTU=\(mtu)\nFLANNEL_IPMASQ=false\n",
+                    to: node.subnetFile)
+                return try docker.fitNetwork()
             }
             let options = ["--stop-timeout", "0"]
             try await docker.start()
@@ -190,6 +192,12 @@ extension Integration {
                 for name in order { try docker.mustRun(["start", name]) }
                 #expect(try docker.run(in: "web", ["ping", "-c", "1", "-w", "5", "10.244.7.3"]).succeeded)
             }
+
+            try docker.mustRun(["rm", "--force", "third"])
+            try docker.mustRun(["create", "--name=db", "--network=felt", "--ip=10.244.7.2", "busybox", "sleep", "3600"])
+            let advice = try #require(fit(mtu: 1_450).errors.firstMatch(of: /to start db, run: (.*)/)).1
+            try docker.machine.mustRun(["sh", "-euc", String(advice)])
+            #expect(try await docker.address(of: "db") == "10.244.7.2")
         }
 
         @Test(arguments: [(#"{"bridge": "none"}"#, ""), ("{}", "--bip=172.30.0.1/24")])

@@ -42,11 +42,12 @@ struct DockerNetwork: ReplaceableNetwork {
     /// Docker keeps an address that is asked for, and its container cannot start while another one has it. So only fixed
     /// addresses are asked for. The other containers then get the lowest free ones, in their previous order.
     func connecting(_ containers: [AttachedContainer]) -> [NetworkStep] {
-        let ordered = sorted(containers).filter { !$0.isBound }
-        let fixed = ordered.filter(\.isFixed).map { container in
-            connecting(container, options: container.address(in: lease).map { ["--ip", "\($0)"] } ?? [])
+        let all = sorted(containers).filter { !$0.isBound }
+        let isFixed = { (container: AttachedContainer) in container.isFixed || container.ipv6Address != nil }
+        return (all.filter(isFixed) + all.filter { !isFixed($0) }).map { container in
+            let address = container.isFixed ? container.address(in: lease) : nil
+            return connecting(container, options: address.map { ["--ip", "\($0)"] } ?? [])
         }
-        return fixed + ordered.filter { !$0.isFixed }.map { connecting($0, options: []) }
     }
 
     func changing(_ existing: ExistingNetwork, with containers: [AttachedContainer], waiting: [AttachedContainer])
@@ -182,12 +183,27 @@ extension DockerNetwork {
     }
 
     func finish(reconnected: [AttachedContainer], options: GlobalOptions) -> [String] {
-        let forgotten = reconnected.filter(restoreMAC).map(\.name)
-        guard !forgotten.isEmpty else { return [] }
-        return [
-            "Docker gives \(forgotten.joined(separator: ", ")) another MAC address at the next start; "
-                + "recreate containers that need their --mac-address"
-        ]
+        var notes = takenAddressNotes(among: reconnected)
+        let forgotten = reconnected.filter(restoreMAC).map(\.name).joined(separator: ", ")
+        if !forgotten.isEmpty {
+            notes.append(
+                "Docker gives \(forgotten) another MAC address at the next start; recreate containers that need their "
+                    + "--mac-address")
+        }
+        return notes
+    }
+
+    /// Docker does not keep a fixed address free while its container is stopped.
+    private func takenAddressNotes(among containers: [AttachedContainer]) -> [String] {
+        let fixed = containers.filter(\.isFixed)
+        guard !fixed.isEmpty else { return [] }
+        return containers.filter { !$0.isFixed }.compactMap { other in
+            guard let address = try? container(other.name).address,
+                let owner = fixed.first(where: { $0.address(in: lease) == address })?.name
+            else { return nil }
+            return "\(other.name) has taken \(address), the fixed address of \(owner); to start \(owner), run: "
+                + "docker stop \(other.name) && docker start \(owner) \(other.name)"
+        }
     }
 
     /// Gives a running container its previous MAC address, for which `docker network connect` has no option.

@@ -68,7 +68,10 @@ struct NetworkUpdate {
             // Docker cannot disconnect a container in a restart loop while it waits to restart it.
             let stop = NetworkStep(arguments: [network.runtime.program, "stop", container])
             let start = NetworkStep(arguments: [network.runtime.program, "start", container])
-            steps = [stop, NetworkStep(arguments: step.arguments)] + steps + [start]
+            // It starts as soon as it is connected, before another container can take its fixed address.
+            let connection = steps.firstIndex { $0.container?.name == container }
+            steps.insert(start, at: connection.map { $0 + 1 } ?? steps.endIndex)
+            steps = [stop, NetworkStep(arguments: step.arguments)] + steps
         } else if step.ipv4Arguments != nil {
             Console.note("\(network.runtime.rawValue) refuses the network with IPv6: \(reason)")
             Console.note("the containers get only IPv4: \(network.ipv6Advice)")

@@ -62,20 +62,25 @@ import Testing
         #expect(plan.backlog.disconnected.filter(\.isBound).map(\.name) == ["web"])
     }
 
+    @Test func `a container with a fixed IPv6 address is connected before another one can take that`() throws {
+        let facts = try facts(container("db", "fixed=10.244.7.50"), container("web", "ip=10.244.7.2", "ip6=fd00:7::2"))
+        let plan = NetworkPlan(for: try network("FLANNEL_IPV6_SUBNET=fd00:7::1/64"), facts)
+        #expect(connections(of: plan) == ["--ip6 fd00:7::2 felt web", "--ip 10.244.7.50 felt db"])
+    }
+
     /// Only /etc/passwd exists, and /etc/../etc/passwd is another path to it.
     @Test(arguments: [
-        ("dockerd --config-file=/snap/daemon.json", "/etc/passwd", false, "/snap/daemon.json"),
-        ("dockerd --config-file /etc/passwd", "/etc/../etc/passwd", true, "/etc/../etc/passwd"),
-        ("dockerd --config-file daemon.json", "/etc/passwd", true, "/etc/passwd"),
-        ("", "/etc/passwd", true, "/etc/passwd"), ("dockerd", "/etc/passwd", false, "/etc/passwd"),
-        ("dockerd", "/etc/passwd", true, "/etc/docker/daemon.json"),
-        ("", "/gone.json", false, "/etc/docker/daemon.json"),
+        ("dockerd --config-file=/snap/daemon.json", "/etc/passwd", "/snap/daemon.json"),
+        ("dockerd --config-file /etc/passwd", "/etc/../etc/passwd", "/etc/../etc/passwd"),
+        ("dockerd", "/etc/passwd", "/etc/docker/daemon.json"),
+        ("dockerd --config-file daemon.json", "/etc/passwd", "/etc/passwd"), ("", "/etc/passwd", "/etc/passwd"),
+        ("", "/gone.json", "/etc/docker/daemon.json"),
     ])
     func `without the flag, the file is dockerd's, else the recorded one, else the usual one`(
-        command: String, recorded: String, isForCompose: Bool, expected: String
+        command: String, recorded: String, expected: String
     ) {
         let dockerd = DockerCommandLine(Array(command.replacing(" ", with: "\0").utf8))
-        #expect(dockerd.daemonFile(recorded: recorded, isForCompose: isForCompose) == expected)
+        #expect(dockerd.daemonFile(recorded: recorded) == expected)
     }
 
     @Test func `a second run replaces the containers for which the network stays`() throws {

@@ -180,6 +180,13 @@ import Testing
         #expect(read("daemon.json.before-felt") == "{}\n")
     }
 
+    @Test func `a device is not replaced by a daemon.json`() throws {
+        try docker("'version --format') echo 28.2.2;;")
+        let refused = try run(["--compose", "--daemon-file", "/dev/null", "--dry-run"])
+        #expect(refused.status == 5)
+        #expect(refused.errors.contains("not a regular file"), "\(refused)")
+    }
+
     @Test func `a subnet that never settles fails the command, so that its unit tries again`() throws {
         try docker(Self.previous + "'network rm') sed -i 's/244.7/244.8/;t;s/244.8/244.7/' \(folder)/subnet.env;;")
         let failed = try run([])

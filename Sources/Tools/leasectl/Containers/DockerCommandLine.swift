@@ -23,17 +23,14 @@ struct DockerCommandLine {
     }
 
     /// Docker's configuration, unless the user names it.
-    /// - Parameters:
-    ///   - recorded: the file that the last run with --compose has edited.
-    ///   - isForCompose: whether --compose is given again.
-    func daemonFile(recorded: String, isForCompose: Bool) -> String {
-        let given = self["--config-file"]
-        if let given, given.hasPrefix("/") {
-            // The recorded path may be a link that outlasts the file's place, as a snap's `current` does.
-            return Files.resolved(recorded) == Files.resolved(given) ? recorded : given
+    /// - Parameter recorded: the file that the last run with --compose has edited. It counts only if dockerd does not
+    ///   show which file it reads: the record may stem from a mistyped path, or from an earlier installation.
+    func daemonFile(recorded: String) -> String {
+        let read = words.isEmpty ? nil : self["--config-file"] ?? ComposePool.usualDaemonFile
+        guard let read, read.hasPrefix("/") else {
+            return Files.exists(recorded) ? recorded : ComposePool.usualDaemonFile
         }
-        // After a mistyped --daemon-file or a move from the snap, dockerd will never read the recorded file.
-        let correctsRecord = isForCompose && !words.isEmpty && given == nil
-        return Files.exists(recorded) && !correctsRecord ? recorded : ComposePool.usualDaemonFile
+        // The recorded path may be a link that outlasts the file's place, as a snap's `current` does.
+        return Files.resolved(recorded) == Files.resolved(read) ? recorded : read
     }
 }

@@ -13,6 +13,8 @@ struct DockerDefaults {
     /// The file's present text. Nil if there is none.
     let present: [UInt8]?
     let mode: mode_t
+    /// False for a device, such as /dev/null.
+    private var isReplaceable = true
     /// Where the file is kept as it was before the first change.
     var copy: String { path + ".before-felt" }
 
@@ -28,6 +30,7 @@ struct DockerDefaults {
             let (status, bytes) = (try file.status(), try file.read(limit: 1 << 20))
             present = bytes
             mode = status.st_mode & 0o777
+            isReplaceable = status.st_mode & S_IFMT == S_IFREG
         } catch {
             guard error.isMissing else {
                 throw DocumentError(
@@ -78,6 +81,7 @@ struct DockerDefaults {
         if let other = daemon["--config-file"], other.hasPrefix("/"), Files.resolved(other) != place {
             throw refusal("dockerd reads \(quoted(other)); name that file with --daemon-file")
         }
+        guard isReplaceable else { throw refusal("it is not a regular file; give dockerd another --config-file") }
         for option in ["--default-address-pool", "--default-network-opt"] where daemon[option] != nil {
             throw refusal("dockerd runs with \(option), and refuses a setting that is given twice; remove the option")
         }

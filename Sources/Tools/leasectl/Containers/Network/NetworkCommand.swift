@@ -38,7 +38,7 @@ struct NetworkCommand: ParsableCommand {
     var compose = false
     @Option(
         help: ArgumentHelp(
-            "Docker's configuration, for --compose (default: dockerd's --config-file, the file of the last run, or "
+            "Docker's configuration, for --compose (default: the file that dockerd reads, such as "
                 + "\(ComposePool.usualDaemonFile)).", valueName: "file"))
     var daemonFile: String?
     @Flag(name: [.long, .customLong("print")], help: "Only print what would be done.")
@@ -62,7 +62,7 @@ struct NetworkCommand: ParsableCommand {
     func run() throws {
         // Two concurrent runs would each mistake the other's bridge for a leftover.
         if !dryRun { lock(in: Files.parent(of: options.database)) }
-        let daemonFile = daemonFile ?? runtime.daemonFile(beside: options.database, isForCompose: compose)
+        let daemonFile = daemonFile ?? runtime.daemonFile(beside: options.database)
         var lease = try readLease()
         var outcome: NetworkOutcome?
         for _ in 0..<Self.maxRounds {

@@ -81,10 +81,9 @@ extension RuntimeNetwork {
 
 extension ContainerRuntime {
     /// Docker's configuration, unless the user names it.
-    func daemonFile(beside database: String, isForCompose: Bool = false) -> String {
+    func daemonFile(beside database: String) -> String {
         guard self == .docker else { return ComposePool.usualDaemonFile }
-        let recorded = ComposePool(beside: database).daemonFile
-        return DockerCommandLine().daemonFile(recorded: recorded, isForCompose: isForCompose)
+        return DockerCommandLine().daemonFile(recorded: ComposePool(beside: database).daemonFile)
     }
 
     /// Asks the runtime what it can do.

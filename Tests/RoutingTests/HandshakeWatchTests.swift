@@ -39,6 +39,14 @@ import Testing
         #expect(restarts == [0, 1, 2, 3, 4, 5, 60])
     }
 
+    @Test func `after a crossing, only one end starts again although both may hurry`() {
+        let restarts = [(lower, higher), (higher, lower)].map { node, peer in
+            var watch = HandshakeWatch(nodeID: node)
+            return watch.note(TunnelSession(.none, receivedBytes: 148), with: peer, mayHurry: true, at: .zero)
+        }
+        #expect(restarts == [true, false])
+    }
+
     @Test func `a current session is never ended`() {
         var watch = HandshakeWatch(nodeID: lower)
         let isEnded = watch.note(TunnelSession(.current, receivedBytes: 0), with: higher, mayHurry: true, at: .zero)

@@ -69,7 +69,8 @@ struct HandshakeWatch: Sendable {
         let crossings = (previous?.crossings ?? 0) + (hasCrossed ? 1 : 0)
         // Two restarts would cross, too. The higher node takes every second turn, because earlier releases take none.
         let hasTurn = hasCrossed && (nodeID < node || crossings.isMultiple(of: 2))
-        let restarts = hasTurn || mayHurry && spendHurry(on: node, now)
+        // After a crossing, only the turn counts. Ends that both hurry do so in step, and cross every time.
+        let restarts = hasCrossed ? hasTurn : mayHurry && spendHurry(on: node, now)
         readings[node] = Reading(receivedBytes: restarts ? 0 : session.receivedBytes, crossings: crossings, at: now)
         return restarts
     }

@@ -100,6 +100,13 @@ def metered_sites(world: World, kind: str = "filtering", former: str = "") -> No
     Machine(world, "b", "--metered", router=Router(world, kind), host=20)
 
 
+def metered_and_symmetric(world: World) -> None:
+    """A metered shop reaches the other site only through its contact."""
+    Machine(world, "first")
+    Machine(world, "a", router=Router(world, "symmetric"))
+    Machine(world, "b", "--metered", router=Router(world, "filtering"), host=20)
+
+
 def fleet(world: World) -> None:
     """Two relays, and so many sites that their paths rest."""
     Machine(world, "first")
@@ -213,6 +220,7 @@ TOPOLOGIES = {
     "auto-neighbours": Topology("auto", neighbours, "lan"),
     "metered-sites": metered("auto", metered_sites, "direct", trial=trials.silence),
     "metered-symmetric": metered("wireguard", partial(metered_sites, kind="symmetric"), "relayed", trial=trials.silence),
+    "metered-flaky-peer": metered("auto", metered_and_symmetric, "relayed", trial=trials.flaky_peer),
     "metered-failover": metered("auto", metered_sites, "direct", trial=trials.contact_off),
     "metered-narrowed": metered("auto", metered_sites, "direct", trial=trials.narrower_uplink),
     "metered-one-contact": metered("auto", one_contact, "direct", trial=trials.restart_under_calls),

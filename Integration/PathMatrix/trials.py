@@ -2,6 +2,7 @@
 
 import itertools
 import socket
+import threading
 import time
 from collections.abc import Callable
 from contextlib import suppress
@@ -369,6 +370,31 @@ def resting(world: World) -> None:
     wait_for(rest, 120)
     for site in sites:
         first_datagrams([site, last])
+
+
+def flaky_peer(world: World) -> None:
+    """The metered last machine calls a site once. That site then drops out for 12 s in every 30."""
+    *_, site, shop = world.machines
+    router, done = site.router, threading.Event()
+    assert router and shop.router
+
+    def drop_out() -> None:
+        while not done.wait(18):
+            router.drop("prerouting", "iifname eth0")
+            router.drop("postrouting", "oifname eth0")
+            time.sleep(12)
+            router.mend()
+
+    wait_for(lambda: "" if shop.sends_to(site, b"x") else "the call fails", 10)
+    outages = threading.Thread(target=drop_out)
+    outages.start()
+    try:
+        time.sleep(270)
+        daily = daily_bytes(shop.router, 120)
+    finally:
+        done.set()
+        outages.join()
+    assert 0 < daily < 2e6, f"{shop.name} uses {daily} bytes a day"
 
 
 def contact_off(world: World) -> None:

@@ -10,7 +10,8 @@ package import LeaseLedger
 /// Each path's `PathPolicy` says how often that happens. All of it can wait, so it also has budgets: the paths that
 /// change together are tested in turn.
 package struct Prober: Sendable {
-    /// A live peer to whose subnet this node has a route, unless its path is idle. Any change starts a new test.
+    /// A peer to whose subnet this node has a route, and that is live or has an active path. An idle path is no target.
+    /// Any change starts a new test.
     package struct Target: Hashable, Sendable {
         package var subnet: IPv4Block
         /// Where probes are sent.
@@ -25,6 +26,9 @@ package struct Prober: Sendable {
         package var underlay: [Endpoint] = []
         /// The addresses at which the two uplinks of a path on demand appear. Unlike `underlay`, they outlast idle times.
         package var uplinks: [AnyIPAddress?] = []
+        /// The run nonce of the peer's feltd, for a path on demand. A peer that has restarted has lost its session, and
+        /// sends nothing.
+        package var instance: UInt64?
 
         package init(subnet: IPv4Block, endpoint: Endpoint, mtu: Int) {
             self.subnet = subnet
@@ -211,7 +215,7 @@ package struct Prober: Sendable {
             skipQueue(node, now)
             // Leaves a moment to read the tunnel's counters first.
             reschedule(node, now + Self.shortPause)
-            callWitnesses(besides: node, now)
+            callWitnesses(besides: node, policy, now)
         case .reported(let node, let here, let there): acceptReport(of: node, here, there, policy(node), now)
         case .tick: advance(now, roundTrip, policy)
         }
@@ -298,12 +302,13 @@ package struct Prober: Sendable {
         schedule(node, at: now)
     }
 
-    /// Probes two other peers. Their answers show that this end of the tunnel works.
-    private mutating func callWitnesses(besides node: NodeID, _ now: Instant) {
+    /// Probes two other peers. Their answers show that this end of the tunnel works. A path on demand is no witness,
+    /// because the probes would keep it active.
+    private mutating func callWitnesses(besides node: NodeID, _ policy: (NodeID) -> PathPolicy, _ now: Instant) {
         guard calledWitnessesAt.map({ now - $0 >= .seconds(1) }) ?? true else { return }
         calledWitnessesAt = now
         let others = peers.filter { $0.key != node && !$0.value.isTesting && $0.value.outcome?.hasPassed == true }
-        for other in others.keys.sorted().shuffled(using: &random).prefix(2) {
+        for other in others.keys.filter({ !policy($0).isOnDemand }).sorted().shuffled(using: &random).prefix(2) {
             // Sends a single probe outside any test, so that a witness that misses it calls no witnesses in turn.
             guard let endpoint = peers[other]?.target.endpoint else { continue }
             effects.append(.send(Probe(sender: nodeID, number: 0, limit: limit(to: other) ?? 0), to: endpoint))
@@ -322,7 +327,7 @@ package struct Prober: Sendable {
             _ = steps.spend(at: now)
             turns[node]?.isQueued = false
             if peers[node]?.sizeSearch == nil {
-                advanceTest(of: node, roundTrip(node), policy(node), now)
+                advanceTest(of: node, roundTrip(node), policy, now)
             } else {
                 advanceSizeSearch(of: node, roundTrip(node), policy, now)
             }
@@ -346,8 +351,11 @@ package struct Prober: Sendable {
         effects.append(.send(probe, to: peer.target.endpoint))
     }
 
-    private mutating func advanceTest(of node: NodeID, _ roundTrip: RoundTrip, _ policy: PathPolicy, _ now: Instant) {
+    private mutating func advanceTest(
+        of node: NodeID, _ roundTrip: RoundTrip, _ policyOf: (NodeID) -> PathPolicy, _ now: Instant
+    ) {
         guard let peer = peers[node] else { return }
+        let policy = policyOf(node)
         if peer.test == nil, let next = peer.nextTest, now < next {
             peers[node]?.testedAt = now
             send(to: node)
@@ -369,7 +377,7 @@ package struct Prober: Sendable {
         if isReportDue, !peer.awaitsReport {
             peers[node]?.awaitsReport = true
             effects.append(.ask(node))
-            if missed > 4 { callWitnesses(besides: node, now) }
+            if missed > 4 { callWitnesses(besides: node, policyOf, now) }
         }
         schedule(node, at: now + test.pause(roundTrip))
     }

@@ -192,24 +192,29 @@ struct PeerPath {
 
     /// - Parameter uplink: the address at which peers see this node, if a router translates it.
     func probeTarget(in plan: NetworkPlan, uplink: AnyIPAddress? = nil) -> Prober.Target? {
-        guard isLive, !isIdle, let subnet = probedSubnet, let route, plan.canProbe(route),
+        // An active path stays a target while the peer is down. A test after each outage would keep it active.
+        guard isLive || isOnDemand, !isIdle, let subnet = probedSubnet, let route, plan.canProbe(route),
             peer.claim?.claimClass != .tentative
         else { return nil }
         let endpoint = Endpoint(address: .v4(plan.probeAddress(in: subnet)), port: peer.endpoint.port)
         var target = Prober.Target(subnet: subnet, endpoint: endpoint, mtu: Int(route.endsMTU))
         target.mayLackAddress = plan.probesBridges
-        target.isRelayed = route.address?.isLoopback == true
-        if isOnDemand { target.uplinks = [plan.underlay.address, uplink, status?.lastDirect?.address] }
-        target.underlay = [
-            Endpoint(address: plan.underlay.address, port: 0),
-            Endpoint(address: route.address ?? .unspecified, port: route.port ?? 0),
-        ]
+        var farEnd = Endpoint(address: route.address ?? .unspecified, port: route.port ?? 0)
+        // For the same reason, it stays the same target while its relay is lost.
+        if isOnDemand, let status, status.path.relay != nil, !status.isProven { farEnd = frameEndpoint ?? farEnd }
+        target.isRelayed = farEnd.address.isLoopback
+        if isOnDemand {
+            target.uplinks = [plan.underlay.address, uplink, status?.lastDirect?.address]
+            target.instance = peer.version.runNonce
+        }
+        target.underlay = [Endpoint(address: plan.underlay.address, port: 0), farEnd]
         return target
     }
 
     /// Nil unless the packets can take a relay.
     func judgeTarget(in plan: NetworkPlan) -> PathJudge.Target? {
-        guard let status, route?.isEncrypted == true, own.canRoam(with: peer), probeTarget(in: plan) != nil else {
+        guard let status, isLive, route?.isEncrypted == true, own.canRoam(with: peer), probeTarget(in: plan) != nil
+        else {
             return nil
         }
         return PathJudge.Target(

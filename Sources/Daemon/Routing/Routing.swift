@@ -380,10 +380,9 @@ package struct Routing: Sendable {
             case .peersChanged(let nodes):
                 for node in nodes {
                     routeFrames(to: node, moment)
-                    // Tests an active path again: a peer that has restarted has lost its session, and sends nothing.
-                    if moment.gossip.path(to: node, at: moment.now)?.use == .active {
-                        feedProber(.retest(node), moment)
-                    }
+                    // Tests an active path again unless it has passed: it may have failed while the peer was away.
+                    guard let path = peerPath(to: node, moment), path.status?.use == .active else { continue }
+                    if path.isLive, path.outcome?.hasPassed != true { feedProber(.retest(node), moment) }
                 }
                 feedProber(.targetsMayDiffer, moment)
             case .settled:

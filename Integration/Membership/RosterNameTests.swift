@@ -57,6 +57,29 @@ extension Integration {
             #expect(try members().compactMap(\.dnsNote) == [])
         }
 
+        @Test(arguments: ["n2", "N2.example"])
+        func `a machine that takes another's name does not join the answers for its containers`(name: String)
+            async throws
+        {
+            let lab = try await Lab.cluster(nodes: 3)
+            let (admin, home, vps) = (lab.nodes[0], lab.nodes[1], lab.nodes[2])
+            let (resolvers, dns, server) = (try Resolvers(in: lab), try lab.startDNS(), try admin.serveNames())
+            try await lab.enableRoster()
+            let real = try home.publish("db")
+            try await rename(vps, to: name, on: admin.leasectl)
+            let other = try vps.publish("db")
+            try await resolvers.expect("db.n3.felt.internal", [other], in: admin.namespace)
+            try await resolvers.expect("db.n2.felt.internal", [real], in: admin.namespace)
+
+            try home.stop()
+            try await resolvers.expect("db.felt.internal", [other], in: admin.namespace)
+            try await resolvers.expect("db.n2.felt.internal", [real], in: admin.namespace)
+
+            try await rename(vps, to: "free", on: admin.leasectl)
+            try await resolvers.expect("db.free.felt.internal", [other], in: admin.namespace)
+            withExtendedLifetime((dns, server)) {}
+        }
+
         @Test func `neither a group nor a rename takes a name over`() async throws {
             let (lab, _) = try await Lab.chain(nodes: 3)
             let (admin, shop, other) = (lab.nodes[0].leasectl, lab.nodes[1], lab.nodes[2])

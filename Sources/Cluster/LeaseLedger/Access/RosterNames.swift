@@ -4,6 +4,7 @@
 /// Only a newcomer or a successor can share a name: it often has its predecessor's.
 package struct RosterNames: Sendable {
     private var listedByName: [String: Set<NodeID>] = [:]
+    private var listedByLabel: [String: Set<NodeID>] = [:]
     private var removedByName: [String: Set<NodeID>] = [:]
     private var successorsByName: [String: Set<NodeID>] = [:]
     private var groups: Set<String>
@@ -11,6 +12,7 @@ package struct RosterNames: Sendable {
     package init(_ roster: Roster) {
         for (node, machine) in roster.machines {
             for name in machine.names { listedByName[name.lowercased(), default: []].insert(node) }
+            listedByLabel[Self.label(of: machine.name), default: []].insert(node)
         }
         for removal in roster.standingRemovals {
             for name in removal.machine.names.map({ $0.lowercased() }) {
@@ -26,10 +28,23 @@ package struct RosterNames: Sendable {
 
     package func removed(_ name: String) -> Set<NodeID> { removedByName[name.lowercased()] ?? [] }
 
+    /// The machines that have the DNS name to which this name leads. Empty if `node` is one of them.
+    package func rivals(for name: String, of node: NodeID) -> Set<NodeID> {
+        let owners = listedByLabel[Self.label(of: name)] ?? []
+        return owners.contains(node) ? [] : owners
+    }
+
+    /// Names with the same `NameLabel` have the same label here.
+    private static func label(of name: String) -> String {
+        String(name.prefix { $0 != "." }.lowercased().map { $0.isLetter || $0.isNumber || $0 == "_" ? $0 : "-" })
+    }
+
     package func isGroup(_ name: String) -> Bool { groups.contains(name.lowercased()) }
 
     /// Whether a machine may take the name: it or its predecessor has had it, or the word means nothing else.
+    /// Its DNS name must not be another machine's.
     package func isFree(_ name: String, for node: NodeID) -> Bool {
+        guard rivals(for: name, of: node).isEmpty else { return false }
         if listed(name).contains(node) { return true }
         let isInherited = successorsByName[name.lowercased()]?.contains(node) == true
         return listed(name).isEmpty && (removed(name).isEmpty || isInherited) && !isGroup(name)

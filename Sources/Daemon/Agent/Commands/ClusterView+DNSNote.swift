@@ -12,9 +12,11 @@ extension ClusterView {
             NameLabel(machine: listed) != NameLabel(machine: record.name)
         else { return nil }
         let dnsName = NameLabel(machine: listed).map { "still has the DNS name \($0).\(suffix)" } ?? "has no DNS name"
-        let containers = NameLabel(machine: record.name).map { " (its containers are now NAME.\($0).\(suffix))" }
-        let fact = "\(label(of: record.nodeID)) \(dnsName)\(containers ?? "")"
         let names = RosterNames(roster)
+        let rival = names.rivals(for: record.name, of: record.nodeID).min()
+        let newLabel = rival == nil ? NameLabel(machine: record.name) : nil
+        let containers = newLabel.map { " (its containers are now NAME.\($0).\(suffix))" }
+        let fact = "\(label(of: record.nodeID)) \(dnsName)\(containers ?? "")"
         if names.isFree(record.name, for: record.nodeID) {
             // A running admin lists the name in a moment.
             guard roster.admin != nodeID, !gossip.isLive(roster.admin) else { return nil }
@@ -22,7 +24,7 @@ extension ClusterView {
                 "\(fact), because only the admin can confirm a new name. Bring \(label(of: roster.admin)) back online."
         }
         let rename = "Give it an unused name with `sudo feltd up --name NAME`."
-        guard let holder = names.listed(record.name).min() ?? names.removed(record.name).min() else {
+        guard let holder = rival ?? names.listed(record.name).min() ?? names.removed(record.name).min() else {
             return "\(fact), because its new name has a meaning in allow rules. \(rename)"
         }
         let note = "\(fact), because its new name is reserved for \(label(of: holder)). \(rename)"

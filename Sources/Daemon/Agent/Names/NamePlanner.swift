@@ -95,21 +95,30 @@ struct NamePlanner: Sendable {
             NameKeeper.Situation(
                 ownName: ledger.own.name, ownSubnets: ledger.own.subnets(beside: ledger.heldClaim?.subnet, in: pool),
                 guests: routing.guestPlan(gossip)?.nameEntries(routing.devices) ?? [],
-                machines: Self.machines(with: gossip.documents(of: .names), ledger, pool, isLive),
+                machines: Self.machines(gossip, ledger, pool, isLive),
                 machineNames: Self.machineNames(gossip, ledger, isLive),
                 rules: named.map { $0.isEmpty ? .forMachine : .forContainers } ?? .unmanaged, openedNames: named ?? []))
     }
 
     /// A list counts only for a subnet that its author owns, and not once a later installation has the author's name.
     private static func machines(
-        with lists: [SignedDocument], _ ledger: LeaseLedger, _ pool: IPv6Pool?, _ isLive: (NodeID) -> Bool
+        _ gossip: Gossip, _ ledger: LeaseLedger, _ pool: IPv6Pool?, _ isLive: (NodeID) -> Bool
     ) -> [NodeID: NameDirectory.Machine] {
+        let (lists, roster) = (gossip.documents(of: .names), gossip.access?.roster)
+        let rosterNames = roster.map(RosterNames.init)
+        // In a managed cluster, no machine joins the answers for another's containers by taking its name.
+        func name(of record: NodeRecord) -> String {
+            let isTaken = rosterNames?.rivals(for: record.name, of: record.nodeID).isEmpty == false
+            return isTaken ? roster?.machines[record.nodeID]?.name ?? record.name : record.name
+        }
         func installation(_ record: NodeRecord) -> Installation {
-            Installation(name: record.name, isLive: isLive(record.nodeID), lastHeard: ledger.lastHeard(record.nodeID))
+            Installation(
+                name: name(of: record), isLive: isLive(record.nodeID), lastHeard: ledger.lastHeard(record.nodeID))
         }
         // The table is searched only while a machine with names is down.
-        let down = Set(lists.map(\.stamp.id.author).filter { !isLive($0) }.compactMap { ledger.table[$0]?.record.name })
-        let namesakes = down.isEmpty ? [] : ledger.table.all.filter { down.contains($0.record.name) }.map(\.record)
+        let down = Set(
+            lists.map(\.stamp.id.author).filter { !isLive($0) }.compactMap { ledger.table[$0]?.record }.map(name))
+        let namesakes = down.isEmpty ? [] : ledger.table.all.map(\.record).filter { down.contains(name(of: $0)) }
         let latest = LatestInstallations(namesakes.filter { $0.role != .departed }.map(installation))
         var machines: [NodeID: NameDirectory.Machine] = [:]
         for list in lists {
@@ -119,7 +128,7 @@ struct NamePlanner: Sendable {
             let isOwner = subnet.flatMap { ledger.table.destination(of: $0) }?.nodeID == node
             let counts = isOwner && !latest.replace(installation(record))
             machines[node] = NameDirectory.Machine(
-                list: list, name: record.name, subnets: record.subnets(beside: counts ? subnet : nil, in: pool),
+                list: list, name: name(of: record), subnets: record.subnets(beside: counts ? subnet : nil, in: pool),
                 isLive: isLive(node))
         }
         return machines

@@ -1,5 +1,6 @@
 import ControlAPI
 import Glibc
+import Gossip
 import LeaseLedger
 import Simulation
 import Testing
@@ -36,6 +37,32 @@ extension OperatedCluster {
         cluster = try OperatedCluster.managed(["hq", "mon"])
         let seed = try cluster.invite(InvitationRequest(groups: ["shops"], uses: 9))
         for name in ["shop1", "shop2"] { try cluster.join(name, with: seed) }
+    }
+
+    @Test func `after a reinstallation, both refusals name the approval that passes the rules on`() throws {
+        let file = "allow mon hq tcp/80\n"
+        try cluster.apply(file, force: true)
+        cluster.simulation.give(.ledger(.command(.leave)), to: 1)
+        cluster.wait()
+        cluster.switchOff(1)
+        let new = try cluster.join("mon", with: cluster.invite())
+        let advice = "run: leasectl node approve \(cluster.id(new)) --replace \(cluster.id(1))"
+        #expect(try cluster.refusal(ofFile: file).lines.joined().contains(advice))
+        let request = LeaseRequest(node: "mon", successor: "mon")
+        #expect(try cluster.refusal { try LeaseOperations(view: $0).replace(request) }.message.hasSuffix(advice))
+
+        try cluster.approve(new) { $0.replace = "\(cluster.id(1))" }
+        cluster.wait()
+        #expect(cluster.admits(from: new, to: 0, port: 80))
+        #expect(try !cluster.apply(file).changed)
+    }
+
+    @Test func `no refusal offers an absent machine's rules to one that has renamed itself`() throws {
+        cluster.switchOff(1)
+        try cluster.rename(2, to: "mon")
+        let lines = try cluster.refusal(ofFile: "allow mon hq tcp/80\n").lines.joined()
+        #expect(lines.contains("2 nodes are called"))
+        #expect(!lines.contains("approve"))
     }
 
     @Test func `a file is one version, and neither its order nor its spelling makes another`() throws {

@@ -50,7 +50,8 @@ struct AccessFileWords {
         do {
             node = try view.machine(text, in: roster)
         } catch {
-            throw error.code == .notFound ? unknown(text) : error
+            if error.code == .notFound { throw unknown(text) }
+            throw ControlError(error.code, error.message + view.replacementAdvice(for: text))
         }
         if roster.hasRemoved(node) { throw view.describe(AccessError.wasRemoved(node)) }
         guard view.memberIDs.contains(node) else { throw view.describe(AccessError.notMember(node)) }

@@ -120,6 +120,20 @@ extension ClusterView {
                 + unlisted.union(names.listed(word)).union(members(called: word)).sorted().map(\.description).listed(4))
     }
 
+    /// The end of a refusal: how to pass a listed machine's place to the only live one of its name. Empty without such a
+    /// pair. A listed machine that has renamed itself so does not count.
+    func replacementAdvice(for word: String) -> String {
+        guard let roster else { return "" }
+        let listed = RosterNames(roster).listed(word.trimmed)
+        let newcomers = members(called: word.trimmed).filter { roster.machines[$0] == nil && !roster.hasRemoved($0) }
+        let live = listed.union(newcomers).filter(gossip.isLive)
+        let absent = listed.subtracting(live).sorted()
+        let inRules = absent.first { node in roster.rules.contains { $0.names(node) } }
+        guard live.count == 1, let new = live.first, let old = inRules ?? absent.first else { return "" }
+        return
+            "; if \(new.short) has taken the place of \(old.short), run: leasectl node approve \(new) --replace \(old)"
+    }
+
     /// The machine of --replace. Nil without one, and if the name has passed to the successor.
     func machine(replacedBy successor: NodeID, _ request: MachineRequest) throws(ControlError) -> NodeID? {
         guard let word = request.replace else { return nil }

@@ -301,7 +301,8 @@ extension ClusterView {
                 .conflict, "\(label(of: old)) is alive: stop it first; a subnet is only taken over from an absent node")
         }
         guard let claim = try claim(of: old) else {
-            throw ControlError(.notFound, "\(label(of: old)) holds no subnet to take over")
+            let advice = name(of: old) == name(of: new) ? replacementAdvice(for: name(of: old)) : ""
+            throw ControlError(.notFound, "\(label(of: old)) holds no subnet to take over\(advice)")
         }
         return (old, claim.subnet, new)
     }

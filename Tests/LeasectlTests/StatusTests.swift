@@ -31,6 +31,18 @@ import Testing
         #expect(try run("-o", "wide").output.contains("/var/lib/felt/felt.db, 17 writes"))
     }
 
+    @Test(arguments: ["no traffic is encrypted", nil])
+    func `the details always say what is encrypted, and cleartext is no fault`(words: String?) throws {
+        let run = try run {
+            $0.dataplane.automatic = false
+            $0.dataplane.unencrypted = nil
+            $0.dataplane.encryption = words
+        }
+        #expect(run.status == 0)
+        let line = try #require(run.output.firstMatch(of: /\nEncryption:? +(.*)/)).1
+        #expect(line.hasPrefix(words ?? "unknown"))
+    }
+
     @Test(arguments: [false, true])
     func `a name that a Compose service shares is a warning only if a rule opens it`(isInRule: Bool) throws {
         let run = try run {

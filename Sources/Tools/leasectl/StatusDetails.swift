@@ -57,8 +57,9 @@ struct StatusDetails {
 
     private var encryptionFacts: [Table.Fact] {
         let plane = status.dataplane
-        if plane.automatic == true, let text = plane.encryption { return [("Encryption", text, .plain)] }
-        guard let unencrypted = plane.unencrypted else { return [] }
+        guard plane.automatic != true, let unencrypted = plane.unencrypted else {
+            return [("Encryption", plane.encryption ?? "unknown until the routes are set up", .plain)]
+        }
         guard unencrypted > 0 else { return [("Encryption", "all traffic to peers", .good)] }
         let peers = unencrypted == 1 ? "1 peer is" : "\(unencrypted) peers are"
         return [("Encryption", "\(peers) reached without it", .doubtful)]

@@ -6,6 +6,25 @@ import Testing
 extension Integration {
     /// Names that scripts publish, from names.d to real resolvers on other machines.
     @Suite(.serialized) struct NameTests {
+        @Test func `the relay outlives the thread that has started it, and ends with dnsmasq`() async throws {
+            let lab = try await Lab.cluster(nodes: 1)
+            let node = lab.nodes[0]
+            // Delays the end of each thread, as a busy machine does. With -D, the child is leasectl itself.
+            let slow = [
+                "strace", "-D", "-f", "-o", "/dev/null", "-e", "trace=exit", "-e", "inject=exit:delay_enter=500000",
+            ]
+            let serve = [try Binaries.path("leasectl"), "--socket", node.leasectl.socket, "names", "serve"]
+            let server = try BackgroundProcess(node.namespace.inside(slow + serve), log: "\(node.folder)/names.log")
+            let db = try node.publish("db")
+            try await waitUntil("db resolves", ask(["db.felt.internal"], at: "127.0.0.1", 8453, from: node.namespace)) {
+                $0 == [db]
+            }
+            try server.stop(SIGKILL)
+            try await waitUntil("the port is free", node.namespace.run("ss", "-Hlun", "sport = 8453").lines) {
+                $0.isEmpty
+            }
+        }
+
         @Test func `only queries for Felt's names are diverted, and only once the machine serves names`() async throws {
             let lab = try await Lab.cluster(nodes: 2) { $0.extra = ["--ip-masq"] }
             let (near, far, resolvers) = (lab.nodes[0], lab.nodes[1], try Resolvers(in: lab))

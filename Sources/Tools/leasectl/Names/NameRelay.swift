@@ -68,7 +68,9 @@ struct NameRelay: ParsableCommand {
         typealias Prctl = @convention(c) (Int32, UInt, UInt, UInt, UInt) -> Int32
         let setParentDeathSignal: Int32 = 1
         guard let prctl = dlsym(nil, "prctl") else { return }
-        _ = unsafeBitCast(prctl, to: Prctl.self)(setParentDeathSignal, UInt(SIGKILL), 0, 0, 0)
+        // The signal also comes when only the thread that has started this process ends.
+        signal(SIGUSR1) { _ in if getppid() != NameRelay.parent { _exit(0) } }
+        _ = unsafeBitCast(prctl, to: Prctl.self)(setParentDeathSignal, UInt(SIGUSR1), 0, 0, 0)
     }
 }
 

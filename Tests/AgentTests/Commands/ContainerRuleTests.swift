@@ -24,6 +24,18 @@ import Testing
         return try cluster.refusal { try AccessOperations(view: $0).allow(request) }
     }
 
+    @Test func `a loss of traffic to a machine excepts the containers that keep some of it`() throws {
+        try cluster.apply("group shops = shop1 shop2\nallow shops hq any\n", force: true)
+        let narrowed = try cluster.apply("group shops = shop1 shop2\nallow shops db.hq tcp/5432\n", force: true)
+        #expect(
+            narrowed.traffic == [
+                "shop1, shop2 lose all traffic to hq (except db.hq)",
+                "shop1, shop2 lose all traffic but tcp/5432 to db.hq",
+            ])
+        try cluster.allow("shops hq tcp/22")
+        #expect(try cluster.allow("shops hq tcp/22", remove: true).traffic == ["shop1, shop2 lose tcp/22 to db.hq, hq"])
+    }
+
     @Test func `a rule for a container opens no machine, and its gain names the container`() throws {
         #expect(
             try cluster.allow("shops DB.hq.felt.internal tcp/5432").traffic == ["shop1, shop2 gain tcp/5432 to db.hq"])

@@ -53,6 +53,13 @@ struct TrafficDifference {
             names = machines.map(\.name).sorted()
             hosts = Set(machines.map { $0.host ?? $0.name })
         }
+
+        /// The names, each with the containers that have rules of their own and are spared.
+        func names(sparing isSpared: (Role?) -> Bool) -> [String] {
+            let labels = (after?.containers ?? [:]).keys.filter { isSpared(after?.of(container: $0)) }.sorted()
+            guard !labels.isEmpty else { return names }
+            return names.map { name in "\(name) (except \(list(labels.map { "\($0).\(name)" })))" }
+        }
     }
 
     private(set) var gains: [String] = []
@@ -82,7 +89,10 @@ struct TrafficDifference {
                 if !after.isEmpty { hasTraffic.formUnion([place, other]) }
                 guard before != after else { continue }
                 if let services = after.traffic(beyond: before) { gained[services, default: []] += receiver.names }
-                if let services = before.traffic(beyond: after) { lost[services, default: []] += receiver.names }
+                guard let services = before.traffic(beyond: after) else { continue }
+                lost[services, default: []] += receiver.names { container in
+                    before.traffic(beyond: new.rules(from: sender.after, to: container)) != services
+                }
             }
             gains += Self.lines(sender.names, "gain", gained)
             losses += Self.lines(sender.names, "lose", lost)

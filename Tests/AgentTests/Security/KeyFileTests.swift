@@ -45,6 +45,7 @@ import Testing
 
     @Test(arguments: ["", "\n\n", "# nothing\n"]) func `a file without a key is refused`(text: String) throws {
         #expect(try problem(text).problem == .empty)
+        #expect(try problem(text).description.hasSuffix("see KEY FILE in `man 5 felt`"))
     }
 
     @Test func `a key file that is missing, too long or no regular file is refused`() throws {

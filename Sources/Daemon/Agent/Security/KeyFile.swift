@@ -77,7 +77,9 @@ package struct KeyFileError: Error, Hashable, Sendable, CustomStringConvertible 
     package var description: String {
         let name = "key file \(shownPath(path))"
         // A new key would cut a member off.
-        let advice = "restore the file or copy a member's, or keep the stored keys with `feltd up --unset key-file`"
+        let advice =
+            "restore the file or copy a member's, or keep the stored keys with `feltd up --unset key-file`; "
+            + "to make a key for a new cluster, see KEY FILE in `man 5 felt`"
         switch problem {
         case .file(.system(let failure)) where failure.code == ENOENT: return "\(name) does not exist; \(advice)"
         case .file(let problem): return "key file \(SecretFileError(path: shownPath(path), problem))"

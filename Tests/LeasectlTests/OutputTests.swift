@@ -86,7 +86,7 @@ import Testing
 
     @Test func `members, status, token and version are shown`() throws {
         #expect(try run("members").output.contains("alpha  alive  192.0.2.1:8473  0.25ms  0.1.0"))
-        #expect(try run("status").output.hasPrefix("alpha is working.\n\nMachine  alpha (01234567)\n"))
+        #expect(try run("status").output.hasPrefix("alpha is working.\n\nMachine     alpha (01234567)\n"))
         #expect(try run("token").output == "felt1-secret\n")
         #expect(try run("token", "-o", "json").output == "{\n  \"token\": \"felt1-secret\"\n}\n")
         let debug = try LeasectlRun(program: LeasectlRun.debugProgram, ["--version"], environment: [:])

@@ -286,8 +286,10 @@ private final class OperatorYear {
             guard let match = line.wholeMatch(of: /(.*) (gain|lose)s? (.*) to (.*)/), match.2 == verb else {
                 return false
             }
+            // The connection is to the machine itself, so the containers that are spared do not matter.
+            let receivers = match.4.replacing(#/ \(except ([^()]|\(\w+\))*\)/#, with: "")
             let namesPort = match.3.contains("tcp/\(connection.port)")
-            return lists(match.1, connection.sender) && lists(match.4, connection.receiver)
+            return lists(match.1, connection.sender) && lists(receivers, connection.receiver)
                 && namesPort != match.3.hasPrefix("all traffic")
         }
     }

@@ -21,7 +21,7 @@ struct IgnoreRule {
         func wrong(_ advice: String) -> ControlError { .init(.badRequest, "--ignore \(quoted(text)): \(advice)") }
         guard !(code ?? name).isEmpty else { throw wrong("write MACHINE, MACHINE:CODE or :CODE") }
         let shown = Problem.all.filter { if case .doctor = $0.source { false } else { true } }
-        guard let code, !shown.contains(where: { $0.code == code }) else { return }
+        guard let code, code != ExpectedName.code, !shown.contains(where: { $0.code == code }) else { return }
         // doctor has names of its own for some problems.
         let distances = shown.flatMap { problem in
             [problem.name, problem.findingID].map { ($0.difference(from: code.prefix(40)).count, problem.code) }
@@ -39,7 +39,8 @@ struct IgnoreList {
     init(_ given: [IgnoreRule], in fleet: Fleet) {
         for rule in given {
             let nodeIDs = rule.machine.map { Self.machines(called: $0, in: fleet) }
-            rules.append((nodeIDs, rule.code))
+            let unknown = rule.machine.map { [MachineFault.Machine(unknown: $0).nodeID] } ?? []
+            rules.append((nodeIDs.map { $0 + unknown }, rule.code))
             guard let name = rule.machine, nodeIDs == [] else { continue }
             var advice = Problem.all.contains { $0.code == name } ? "write :\(name)" : "it may have been removed"
             if name.contains(",") { advice = "repeat --ignore for each machine" }

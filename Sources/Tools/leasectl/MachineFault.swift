@@ -19,11 +19,18 @@ struct MachineFault: Codable, Hashable {
     var fails = false
     /// True if the machine is on the member list, but has no record.
     var isOnlyListed = false
+    /// The NAME.MACHINE of `alert --expect` that is missing.
+    var container: String?
 
     var problem: Problem { Problem.all.first { $0.name == code } ?? .unknown }
     var nodeIDs: [NodeIdentifier] { machines.map(\.nodeID) }
     var isSilence: Bool { code == Problem.down.code || code == Problem.unanswered.code }
     var sentence: String { "\(machines.first?.node ?? "") \(text)" }
+}
+
+extension MachineFault.Machine {
+    /// A machine that the cluster does not know. Its name stands for its ID, so that `--ignore` can cover it.
+    init(unknown name: String) { self.init(node: name, nodeID: .init(rawValue: name.lowercased())) }
 }
 
 extension MachineFault {

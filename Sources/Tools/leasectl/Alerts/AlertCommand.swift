@@ -8,8 +8,8 @@ struct AlertCommand: ParsableCommand {
     static let configuration = CommandConfiguration(
         commandName: "alert", abstract: "Watch the cluster, and send a message when a fault begins or ends.",
         discussion: """
-            Run it on one unmetered machine. Once a minute, it looks for machines that are off, and for all that fails \
-            `leasectl status --all`. Your command gets the message on standard input; with -o json, as JSON. With \
+            Run it on one unmetered machine. Once a minute, it looks for machines that are off, for all that fails \
+            `leasectl status --all`, and for the containers of --expect. Your command gets the message on standard input; with -o json, as JSON. With \
             systemd, felt-alert.service runs it with the variables in /etc/felt/alert.env.
 
             Example: leasectl alert --run 'curl -fsS --data-binary @- https://ntfy.example/TOPIC'
@@ -28,6 +28,13 @@ struct AlertCommand: ParsableCommand {
     var warnings = false
     @Option(help: IgnoreRule.help)
     var ignore: [String] = []
+    @Option(
+        help: ArgumentHelp("A container that should run, such as till.shop3. Repeatable.", valueName: "name.machine"))
+    var expect: [String] = []
+    @Option(
+        help: ArgumentHelp("List the open and the ignored faults this often, such as 1d.", valueName: "duration"),
+        transform: seconds(in:))
+    var remind: Double?
     @Option(help: ArgumentHelp("Keep open faults and unsent messages here, across restarts.", valueName: "path"))
     var stateDir: String?
     @Flag(help: "Send a test message and a heartbeat now, and show any error.")
@@ -39,9 +46,15 @@ struct AlertCommand: ParsableCommand {
 
     func run() throws {
         guard sender != nil else {
-            throw ControlError(.badRequest, "give --run, or set FELT_ALERT_RUN; the service reads /etc/felt/alert.env")
+            throw ControlError(
+                .badRequest,
+                "give --run, or set FELT_ALERT_RUN; the service reads /etc/felt/alert.env, and skips a line that begins "
+                    + "with `export` or a byte-order mark")
         }
         guard after <= 30 * 86_400 else { throw ControlError(.badRequest, "--after must be at most 30d") }
+        guard (60...365 * 86_400).contains(remind ?? 60) else {
+            throw ControlError(.badRequest, "--remind must be from 1m to 365d; leave it out for no reminders")
+        }
         guard stateDir != "" else { throw ControlError(.badRequest, "--state-dir is empty; name a directory") }
         guard [.table, .json, .jsonl].contains(options.output) else {
             throw ControlError(.badRequest, "alert has no -o \(options.output); write -o json, or leave it out")

@@ -2,15 +2,35 @@ internal import ControlAPI
 
 /// What one survey of the cluster shows about each fault. Pure.
 struct AlertSurvey {
+    /// What the watcher knows of the containers of --expect.
+    enum Names {
+        case listed([NameInfo])
+        /// feltd has not answered, or was not asked.
+        case unknown
+        /// The watcher's feltd has --no-names.
+        case off
+    }
+
     /// The faults that are present and wanted, by `key`.
     private(set) var faults: [String: MachineFault] = [:]
+    /// The faults that only --ignore keeps out of `faults`, by `key`.
+    private(set) var hiddenFaults: [String: MachineFault] = [:]
     /// A fault for every peer if none of them is heard. Otherwise empty.
     private(set) var lostPeers: [MachineFault] = []
+    /// The peers that are heard directly.
+    private(set) var callers: Set<NodeIdentifier> = []
+    /// The machines on the member list that have no record.
+    private(set) var onlyListed: Set<NodeIdentifier> = []
     private var rows: [NodeIdentifier: MachineRow] = [:]
     private var own: MachineReport?
     private var removed: Set<NodeIdentifier> = []
     private var heard: Set<NodeIdentifier> = []
+    /// The expected names that are certainly there.
+    private var foundNames: Set<String> = []
     private var isWanted: (MachineFault) -> Bool = { _ in true }
+
+    /// For so many seconds after feltd's start, containers may still be starting, and metered machines calling.
+    private static let startTime = 300
 
     /// The survey of a machine whose own feltd does not answer. No rule ignores that.
     init(withoutFeltdOn name: String) {
@@ -20,57 +40,122 @@ struct AlertSurvey {
         faults[fault.key] = fault
     }
 
-    init(_ fleet: Fleet, ignoring ignored: IgnoreList, warnings: Bool) {
+    init(
+        _ fleet: Fleet, ignoring ignored: IgnoreList, warnings: Bool, expecting expected: [ExpectedName] = [],
+        names: Names = .unknown
+    ) {
         rows = Dictionary(fleet.rows.map { ($0.nodeID, $0) }) { first, _ in first }
         own = fleet.rows.first(where: \.isSelf)?.report
         removed = fleet.removed
+        onlyListed = Set(fleet.forgotten.map(\.nodeID))
         let running = fleet.rows.filter { $0.liveness.isLive == true && $0.report?.isOverdue == false }
         // A metered machine's stored report does not show that this machine's uplink works. Its calls do, every 120 s.
-        let hasUplink = running.contains {
-            !$0.isSelf && ($0.report?.ageSeconds == nil || $0.lastSeenSeconds ?? 0 < 130)
-        }
+        let calling = running.filter { !$0.isSelf && ($0.report?.ageSeconds == nil || $0.lastSeenSeconds ?? 0 < 130) }
+        callers = Set(calling.map(\.nodeID))
+        let hasUplink = !calling.isEmpty
         heard = Set(running.filter { $0.isSelf || hasUplink }.map(\.nodeID))
-        isWanted = { ($0.fails || $0.isSilence || warnings) && !ignored.covers($0) }
-        for fault in fleet.machineFaults where isWanted(fault) && faults[fault.key] == nil {
-            // A machine's silence explains the missing paths to it.
-            let isExplained = fault.machines.count > 1 && !heard.isSuperset(of: fault.nodeIDs)
-            if !isExplained { faults[fault.key] = fault }
+        let containers = Set(expected.map(\.text))
+        let counts = { (fault: MachineFault) in
+            fault.container.map(containers.contains) ?? (fault.fails || fault.isSilence || warnings)
+        }
+        isWanted = { counts($0) && !ignored.covers($0) }
+        let missing = expected.compactMap { check($0, in: fleet, names) }
+        for fault in fleet.machineFaults + missing where counts(fault) && !isExplained(fault) {
+            if ignored.covers(fault) {
+                hiddenFaults[fault.key] = hiddenFaults[fault.key] ?? fault
+            } else {
+                faults[fault.key] = faults[fault.key] ?? fault
+            }
         }
         let peers = fleet.members.filter { !$0.isSelf && $0.liveness != .left && $0.member != nil }
         if !hasUplink { lostPeers = peers.map { MachineFault(.down, of: $0) }.filter(isWanted) }
     }
 
+    /// A machine's silence explains the missing paths to it, and a successor explains that a listed machine is gone.
+    private func isExplained(_ fault: MachineFault) -> Bool {
+        if fault.isOnlyListed { return hasNamesake(fault.machines[0]) }
+        return fault.machines.count > 1 && !heard.isSuperset(of: fault.nodeIDs)
+    }
+
+    private func hasNamesake(_ machine: MachineFault.Machine) -> Bool {
+        rows.values.contains { $0.node == machine.node && $0.nodeID != machine.nodeID }
+    }
+
+    /// The fault of a name that is certainly missing. Adds one that is certainly there to `foundNames`.
+    private mutating func check(_ expected: ExpectedName, in fleet: Fleet, _ names: Names) -> MachineFault? {
+        guard isReady, let watcher = fleet.rows.first(where: \.isSelf) else { return nil }
+        if case .off = names { return expected.fault(ofWatcher: watcher) }
+        let machines = expected.machines(in: fleet)
+        let running = machines.filter { heard.contains($0.nodeID) && $0.report?.ready != false }
+        guard case .listed(let names) = names, machines.isEmpty || !running.isEmpty else { return nil }
+        guard let fault = expected.fault(on: running, among: names) else {
+            foundNames.insert(expected.text)
+            return nil
+        }
+        let uptimes = ([watcher] + running).compactMap(\.report?.uptimeSeconds)
+        return uptimes.allSatisfy { $0 >= Self.startTime } ? fault : nil
+    }
+
+    /// False while feltd is down, or is still joining and knows no members.
+    var isReady: Bool { own?.ready == true }
+
+    /// Whether each peer is on the watcher's LAN. A peer without a working path is left out.
+    var isNeighbour: [NodeIdentifier: Bool] {
+        rows.compactMapValues { row in
+            row.path.flatMap { [.lan, .direct, .relayed, .idle].contains($0.kind) ? $0.kind == .lan : nil }
+        }
+    }
+
+    func isMember(_ nodeID: NodeIdentifier) -> Bool { rows[nodeID] != nil }
+
     func ignores(_ fault: MachineFault) -> Bool { fault.problem != .daemonDown && !isWanted(fault) }
 
-    /// How long the machine has been off already, in seconds. Zero for any other fault.
+    /// How long the machine has been off already, in seconds. Zero for any other fault, and for a metered machine,
+    /// which the watcher may not have heard for weeks.
     func age(of fault: MachineFault) -> Int {
-        guard fault.isSilence, let row = row(of: fault), row.liveness.isLive == false else { return 0 }
+        guard fault.isSilence, !isMetered(fault), let row = row(of: fault), row.liveness.isLive == false else {
+            return 0
+        }
         return Int(min(max(0, row.lastSeenSeconds ?? 0), 1e9))
     }
 
     /// Whether a metered machine may only be slow to notice that its contact has failed or restarted.
     func mayBeResting(_ fault: MachineFault) -> Bool {
         guard fault.isSilence, isMetered(fault) else { return false }
-        return fault.problem == .unanswered || own?.uptimeSeconds ?? 0 < 300
+        return fault.problem == .unanswered || own?.uptimeSeconds ?? 0 < Self.startTime
+    }
+
+    /// Whether a fault that is no longer reported may still be there, because only containers' traffic shows it.
+    func isUntested(_ fault: MachineFault) -> Bool {
+        guard fault.machines.count > 1 else { return fault.problem == .forwardDrop }
+        let ends = fault.nodeIDs.compactMap { rows[$0] }
+        guard ends.contains(where: { $0.path?.metered == true }) else { return false }
+        if ends.contains(where: \.isSelf) { return ends.contains { $0.path?.kind == .idle } }
+        // A report only counts the idle paths and the direct ones, and lists all others.
+        return ends.allSatisfy { $0.report?.paths?[.idle] != 0 && $0.listedPath(of: fault) == nil }
     }
 
     /// How a fault that is not among `faults` has ended. Nil unless this survey proves that it has.
     func ending(of fault: MachineFault) -> AlertMessage.Event? {
         if fault.problem == .daemonDown { return .recovered }
+        if let container = fault.container { return foundNames.contains(container) ? .recovered : nil }
         let ends = fault.nodeIDs.compactMap { rows[$0] }
         if !removed.isDisjoint(with: fault.nodeIDs) { return .removed }
         if ends.contains(where: { $0.has(.departed) }) { return .left }
-        // A feltd that is still joining knows no members.
-        guard ends.count == fault.machines.count else { return own?.ready == true ? .expired : nil }
+        guard ends.count == fault.machines.count else { return isReady ? .expired : nil }
         return ends.allSatisfy { heard.contains($0.nodeID) && !$0.mayHide(fault) } ? .recovered : nil
     }
 
     func isMetered(_ fault: MachineFault) -> Bool { row(of: fault)?.path?.metered == true }
 
-    /// The machines under their current names.
-    func renamed(_ machines: [MachineFault.Machine]) -> [MachineFault.Machine] {
+    /// The machines under their current names. One that is gone gets its ID, too, if another has its name.
+    func renamed(_ machines: [MachineFault.Machine], after event: AlertMessage.Event) -> [MachineFault.Machine] {
         machines.map { machine in
-            guard let row = rows[machine.nodeID], row.liveness != .banned else { return machine }
+            guard let row = rows[machine.nodeID], row.liveness != .banned else {
+                let isAmbiguous = event != .recovered && hasNamesake(machine)
+                let label = isAmbiguous ? "\(machine.node) (\(machine.nodeID.short))" : machine.node
+                return MachineFault.Machine(node: label, nodeID: machine.nodeID)
+            }
             return MachineFault.Machine(node: row.label, nodeID: row.nodeID)
         }
     }
@@ -81,6 +166,7 @@ struct AlertSurvey {
 extension MachineFault {
     /// The same for both directions of a path, and while a silent machine goes from `unanswered` to `down`.
     var key: String {
+        if let container { return "\(code) \(container)" }
         var kind = isSilence ? Problem.down.code : code
         if isOnlyListed { kind = "listed" }
         return ([kind] + nodeIDs.map(\.rawValue).sorted()).joined(separator: " ")
@@ -93,8 +179,14 @@ extension MachineRow {
         guard !fault.isSilence, let report else { return false }
         if fault.problem.follows(from: report.ownProblems ?? []) { return true }
         guard fault.machines.count > 1 else { return !report.answered && fault.problem.number != nil }
-        let path = report.unusualPaths?.first { $0.nodeID.map(fault.nodeIDs.contains) == true }?.path
-        guard let path else { return report.omittedPaths ?? 0 > 0 && report.paths?[.missing] != 0 }
+        guard let path = listedPath(of: fault) else {
+            return report.omittedPaths ?? 0 > 0 && report.paths?[.missing] != 0
+        }
         return path.kind == .missing || path.cause == .testing
+    }
+
+    /// The fault's path, if its report lists that as unusual.
+    fileprivate func listedPath(of fault: MachineFault) -> PathInfo? {
+        report?.unusualPaths?.first { $0.nodeID.map(fault.nodeIDs.contains) == true }?.path
     }
 }

@@ -1,6 +1,8 @@
+internal import ControlAPI
+
 /// Decides when the beginning and the end of a fault are reported. Pure.
 ///
-/// Surveys are a minute apart, so it counts them instead of reading a clock. Times of day appear only in messages.
+/// Surveys are a minute apart, so it counts them instead of reading a clock. Times of day serve only messages and reminders.
 struct AlertTracker: Codable, Equatable {
     struct Entry: Codable, Equatable {
         var fault: MachineFault
@@ -26,12 +28,23 @@ struct AlertTracker: Codable, Equatable {
         let minutesLeft: Int
     }
 
-    private var entries: [String: Entry] = [:]
+    private(set) var entries: [String: Entry] = [:]
+    // Optional, because an earlier release's state lacks them.
+    /// The peers that were last seen beyond the watcher's LAN.
+    private var distantPeers: Set<NodeIdentifier>?
+    /// The machines that were reported as expired, and are still on the member list.
+    private var expiredPeers: Set<NodeIdentifier>?
+    /// The Unix time at which a reminder was last due. Nil without --remind.
+    private var remindedAt: Int?
 
     // In minutes.
     private static let maxWait = 30
     private static let memory = 60
     private static let meteredGrace = 5
+    /// A metered machine's list of names can lag by ten minutes.
+    private static let meteredNamesWait = 12
+    /// Silences that begin within this time may have one cause. A metered machine's shows late.
+    private static let sameOutage = 15
     private static let maxDoublings: UInt8 = 5
 
     /// Begins all waits again, because nothing is known about the time before a restart.
@@ -49,7 +62,9 @@ struct AlertTracker: Codable, Equatable {
     mutating func update(with survey: AlertSurvey, at time: Int, wait: Int, canReport: Bool = true) -> [AlertMessage
         .Change]
     {
-        let begun = survey.faults.values.compactMap { notePresent($0, in: survey, at: time, wait: wait) }
+        notePeers(in: survey)
+        let present = survey.faults.values.filter { !isReportedOtherwise($0) }
+        let begun = present.compactMap { notePresent($0, in: survey, at: time, wait: wait) }
         let absent = entries.keys.filter { survey.faults[$0] == nil }
         let ended = absent.compactMap { noteAbsent($0, in: survey, at: time, wait: wait) }
         guard canReport else { return [] }
@@ -62,7 +77,24 @@ struct AlertTracker: Codable, Equatable {
                 due.append(Candidate(key: fault.key, event: .began, minutesLeft: 0))
             }
         }
-        return (due + Self.due(ended, maxDelay: 2)).compactMap { report($0) }
+        return (due + Self.due(ended, maxDelay: 2)).compactMap { report($0, in: survey) }
+    }
+
+    private mutating func notePeers(in survey: AlertSurvey) {
+        guard survey.isReady else { return }
+        let isNeighbour = survey.isNeighbour
+        let candidates = (distantPeers ?? []).union(isNeighbour.keys)
+        distantPeers = candidates.filter { survey.isMember($0) && isNeighbour[$0] != true }
+        expiredPeers = expiredPeers?.intersection(survey.onlyListed)
+    }
+
+    /// Whether the owner hears, or has heard, that this listed machine has expired.
+    private func isReportedOtherwise(_ fault: MachineFault) -> Bool {
+        guard fault.isOnlyListed, entries[fault.key]?.isOpen != true, let nodeID = fault.nodeIDs.first else {
+            return false
+        }
+        return expiredPeers?.contains(nodeID) == true
+            || entries.values.contains { $0.isOpen && $0.fault.container == nil && $0.fault.nodeIDs.contains(nodeID) }
     }
 
     private mutating func notePresent(_ fault: MachineFault, in survey: AlertSurvey, at time: Int, wait: Int)
@@ -76,7 +108,9 @@ struct AlertTracker: Codable, Equatable {
         entry.until = nil
         guard !entry.isOpen else { return nil }
         if entry.sightings == 0 { entry.since = time - survey.age(of: fault) }
-        let minutesLeft = wait + (survey.mayBeResting(fault) ? Self.meteredGrace : 0) - Int(entry.sightings)
+        var wait = wait + (survey.mayBeResting(fault) ? Self.meteredGrace : 0)
+        if fault.container != nil, survey.isMetered(fault) { wait = max(wait, Self.meteredNamesWait) }
+        let minutesLeft = wait - Int(entry.sightings)
         if entry.sightings < .max { entry.sightings += 1 }
         return Candidate(key: fault.key, event: .began, minutesLeft: minutesLeft)
     }
@@ -93,7 +127,7 @@ struct AlertTracker: Codable, Equatable {
         let doubled = event == .recovered ? wait << min(entry.returns ?? 0, Self.maxDoublings) : wait
         let minutesLeft = max(wait, min(doubled, Self.maxWait)) - Int(entry.absences)
         if entry.absences < .max { entry.absences += 1 }
-        entry.fault.machines = survey.renamed(entry.fault.machines)
+        entry.fault.machines = survey.renamed(entry.fault.machines, after: event)
         entry.sightings = 0
         entry.until = entry.until ?? time
         entries[key] = entry
@@ -107,13 +141,50 @@ struct AlertTracker: Codable, Equatable {
         return hasFollowers ? [] : candidates.filter { $0.minutesLeft <= 0 }
     }
 
-    private mutating func report(_ candidate: Candidate) -> AlertMessage.Change? {
+    private mutating func report(_ candidate: Candidate, in survey: AlertSurvey) -> AlertMessage.Change? {
         guard var entry = entries[candidate.key] else { return nil }
         entry.isOpen = candidate.event == .began
         entry.returns = entry.returns ?? 0
         entries[candidate.key] = entry
-        return AlertMessage.Change(event: candidate.event, fault: entry.fault, since: entry.since, until: entry.until)
+        var change = AlertMessage.Change(
+            event: candidate.event, fault: entry.fault, since: entry.since, until: entry.until)
+        change.isUntested = change.event == .recovered && survey.isUntested(entry.fault)
+        if change.event == .expired, let nodeID = entry.fault.nodeIDs.first(where: survey.onlyListed.contains) {
+            change.stillListed = nodeID
+            expiredPeers = (expiredPeers ?? []).union([nodeID])
+        }
+        return change
     }
 
-    var openCount: Int { entries.values.count(where: \.isOpen) }
+    /// The faults of which the owner knows the beginning, and not yet the end.
+    var open: [AlertMessage.Change] {
+        entries.sorted { $0.key < $1.key }.map(\.value).filter(\.isOpen).map {
+            AlertMessage.Change(event: .began, fault: $0.fault, since: $0.since, until: nil)
+        }
+    }
+
+    /// Whether the silences among these changes may be due to the watcher's own uplink.
+    func isolation(explaining changes: [AlertMessage.Change], in survey: AlertSurvey) -> AlertMessage.Isolation {
+        guard survey.lostPeers.isEmpty else { return .complete }
+        let distant = distantPeers ?? []
+        func isDistantSilence(_ change: AlertMessage.Change) -> Bool {
+            change.event == .began && change.fault.isSilence && distant.isSuperset(of: change.fault.nodeIDs)
+        }
+        guard survey.callers.isDisjoint(with: distant), let latest = changes.filter(isDistantSilence).map(\.since).max()
+        else { return .none }
+        let together = open.count { isDistantSilence($0) && $0.since >= latest - 60 * Self.sameOutage }
+        return together > 1 ? .partial : .none
+    }
+
+    /// Whether a reminder is due. The next one then is after another interval, even if there was nothing to say.
+    /// - Parameter interval: in seconds. Nil without --remind.
+    mutating func takeReminder(every interval: Int?, at time: Int) -> Bool {
+        guard let interval, let last = remindedAt else {
+            remindedAt = interval == nil ? nil : time
+            return false
+        }
+        guard time - interval >= last else { return false }
+        remindedAt = time
+        return true
+    }
 }

@@ -17,6 +17,7 @@ struct AlertWatcher {
 
     private let settings: AlertCommand
     private let rules: [IgnoreRule]
+    private let expected: [ExpectedName]
     private var state = State()
     private var saved: State?
     private var failures = 0
@@ -29,19 +30,40 @@ struct AlertWatcher {
     init(_ settings: AlertCommand) throws {
         self.settings = settings
         rules = try settings.ignore.map(IgnoreRule.init(parsing:))
+        expected = try settings.expect.map(ExpectedName.init(parsing:))
     }
 
     func test() throws {
-        let name = try checkedName()
-        if name == nil { Console.note("feltd does not answer, so the cluster cannot be watched now") }
-        if name != nil { IgnoreList(rules, in: settings.options.fleet(stored: nil)).notes.forEach(Console.note) }
+        let name = try checkStart()
+        if name == nil {
+            Console.note("feltd does not answer, so the cluster cannot be watched now")
+        } else {
+            let fleet = settings.options.fleet(stored: nil)
+            (IgnoreList(rules, in: fleet).notes + expectationNotes(in: fleet)).forEach(Console.note)
+        }
         let message = AlertMessage(testFrom: name ?? ProcessInfo.processInfo.hostName)
         try settings.sender?.run(input: try input(for: message), showsOutput: true)
         try settings.heartbeat?.run(showsOutput: true)
         Console.print("The test message was sent.\n")
     }
 
+    /// A line for each expected name that is not there now.
+    private func expectationNotes(in fleet: Fleet) -> [String] {
+        guard !expected.isEmpty else { return [] }
+        guard let names = try? settings.options.connect().names() else { return ["--expect: feltd has no names yet"] }
+        return expected.compactMap { expected in
+            let machines = expected.machines(in: fleet)
+            let running = machines.filter { $0.liveness.isLive == true }
+            if running.isEmpty, !machines.isEmpty { return "--expect \(expected.text): its machine is down" }
+            return expected.fault(on: running, among: names).map {
+                "--expect \(expected.text) is missing: \($0.sentence)"
+            }
+        }
+    }
+
     mutating func watch() throws -> Never {
+        _ = try checkStart()
+        Self.notifyReadiness()
         load()
         while true {
             let nextSurvey = ContinuousClock.now + Self.interval
@@ -55,9 +77,29 @@ struct AlertWatcher {
         }
     }
 
-    /// This machine's name. Nil if its feltd does not answer.
+    /// Throws if the options do not fit this machine.
+    /// - Returns: its name. Nil if its feltd does not answer.
+    private func checkStart() throws -> String? {
+        guard let status = try checkedStatus() else { return nil }
+        guard status.names == nil, status.ready, !expected.isEmpty else { return status.node }
+        throw ControlError(
+            .badRequest, "--expect needs names, and \(status.node)'s feltd has --no-names; remove either")
+    }
+
+    /// Lets `systemctl start` return (sd_notify(3)). If the watcher ends before this, that command fails.
+    private static func notifyReadiness() {
+        guard let address = getenv("NOTIFY_SOCKET").flatMap({ UnixSocketAddress(path: String(cString: $0)) }) else {
+            return
+        }
+        unsetenv("NOTIFY_SOCKET")
+        let socket = Socket.open(AF_UNIX, SOCK_DGRAM)
+        defer { close(socket) }
+        _ = address.withPointer { sendto(socket, "READY=1", 7, 0, $0, $1) }
+    }
+
+    /// Nil if feltd does not answer.
     /// - Throws: if this machine or this user must not watch.
-    private func checkedName() throws -> String? {
+    private func checkedStatus() throws -> StatusInfo? {
         let status: StatusInfo
         do throws(ControlClientError) {
             status = try settings.options.connect().call(ControlMethods.status)
@@ -65,7 +107,7 @@ struct AlertWatcher {
             if case .unreachable(_, EACCES) = error { throw error }
             return nil
         }
-        guard status.uplink?.metered == true else { return status.node }
+        guard status.uplink?.metered == true else { return status }
         throw ControlError(.badRequest, "\(status.node) is metered; run `leasectl alert` on an unmetered machine")
     }
 
@@ -75,26 +117,42 @@ struct AlertWatcher {
         // Nobody waits for the answer, so a slow link gets more time than with `status`.
         options.timeout = options.givenTimeout ?? 15
         let now = time(nil)
-        let currentName = try checkedName()
-        let fleet = currentName == nil ? nil : try? FleetStatus(options: options, node: nil).survey().fleet
-        let name = currentName ?? state.name ?? ProcessInfo.processInfo.hostName
+        let status = try checkedStatus()
+        let fleet = status == nil ? nil : try? FleetStatus(options: options, node: nil).survey().fleet
+        let name = status?.node ?? state.name ?? ProcessInfo.processInfo.hostName
         state.name = name
         var survey = AlertSurvey(withoutFeltdOn: name)
         if let fleet {
             let ignored = IgnoreList(rules, in: fleet)
             ignored.notes.forEach(Console.noteOnce)
-            survey = AlertSurvey(fleet, ignoring: ignored, warnings: settings.warnings)
+            let names = status?.ready == true && status?.names == nil ? .off : readNames(options)
+            survey = AlertSurvey(
+                fleet, ignoring: ignored, warnings: settings.warnings, expecting: expected, names: names)
         }
+        queueMessages(on: survey, from: name, at: now)
+        return fleet != nil
+    }
+
+    private func readNames(_ options: GlobalOptions) -> AlertSurvey.Names {
+        guard !expected.isEmpty, let names = try? options.connect().names() else { return .unknown }
+        return .listed(names)
+    }
+
+    private mutating func queueMessages(on survey: AlertSurvey, from name: String, at now: Int) {
         let wait = Int((settings.after / 60).rounded(.up))
         let hasRoom = state.outbox.count < Self.maxMessages
         let changes = state.tracker.update(with: survey, at: now, wait: wait, canReport: hasRoom)
+        let words = AlertText(from: name, open: state.tracker.open, instance: settings.options.instance)
         if !changes.isEmpty {
-            let message = AlertMessage(
-                changes, from: name, openCount: state.tracker.openCount, isCutOff: !survey.lostPeers.isEmpty,
-                instance: options.instance)
-            state.outbox.append(message)
+            let isolation = state.tracker.isolation(explaining: changes, in: survey)
+            state.outbox.append(AlertMessage(changes, isolation: isolation, in: words))
         }
-        return fleet != nil
+        // A reminder waits for the other messages, so that undelivered ones cannot pile up.
+        guard state.outbox.isEmpty, state.tracker.takeReminder(every: settings.remind.map { Int($0) }, at: now) else {
+            return
+        }
+        let hidden = survey.hiddenFaults.sorted { $0.key < $1.key }.map(\.value)
+        if !words.open.isEmpty || !hidden.isEmpty { state.outbox.append(AlertMessage(remindingOf: hidden, in: words)) }
     }
 
     private mutating func deliver(until deadline: ContinuousClock.Instant) {

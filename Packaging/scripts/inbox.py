@@ -42,6 +42,7 @@ class Mail(StreamRequestHandler):
             assert line.endswith(b"\r\n"), "mail servers refuse a bare line feed"
             data += line
         message = email.message_from_bytes(data)
+        assert message["Date"] and message.get_content_charset() == "utf-8", "a mail needs its date and its charset"
         keep("mail", f"{message['Subject']}\n{message.get_payload()}")
 
 

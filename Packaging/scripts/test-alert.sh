@@ -28,6 +28,8 @@ on 1 "cd /srv; echo 127.0.0.1 $hosts >>/etc/hosts
 start_inbox
 
 on 1 "$(block ntfy)"
+on 1 "$(block ntfy)"
+on 1 'test "$(stat -c %a /etc/felt/alert.env)" = 600'
 received ntfy.sh '^Felt: test from shop1'
 until_true on 1 'test -s /var/lib/leasectl-alert/alerts.json'
 on 1 'test "$(ps -o uid= -p "$(systemctl show --value -p MainPID felt-alert)")" -gt 0'
@@ -38,6 +40,25 @@ received mail '^Felt: test from shop1'
 on 1 'systemctl start felt-alert-test; rm /srv/hc-ping.com'
 received chat.example.com '^Felt: test from shop1'
 step "ntfy, mail, a chat and the heartbeat work in the sandbox, without root"
+
+on 1 'cp /etc/felt/alert.env /srv/good.env'
+for line in "'--ignore shop2 shop4'" "'--ignore shop2' # closed" "'--ignore :dwon'" "'--expect till'"; do
+    { block chat && echo "FELT_ALERT_OPTIONS=$line"; } | configure
+    refuses 1 'systemctl restart felt-alert'
+done
+printf '\357\273\277FELT_ALERT_RUN=true\n' | configure
+refuses 1 'systemctl reset-failed; systemctl restart felt-alert'
+{ block chat && block options; } | configure
+on 1 'systemctl stop feltd; systemctl reset-failed; systemctl restart felt-alert; systemctl start feltd'
+on 1 'systemctl start felt-alert-test; grep -q "till.shop2 is missing" /run/felt-alert-test'
+step "a wrong file fails the restart, and a right one starts without feltd"
+
+on 1 "$(block hours)"
+on 1 'systemctl list-timers | grep -c alert-hours@ | grep -qx 2; systemctl start alert-hours@stop'
+refuses 1 'systemctl is-active --quiet felt-alert'
+on 1 'cat /srv/good.env >/etc/felt/alert.env; rm /srv/good.env; systemctl start alert-hours@start'
+on 1 'systemctl is-active --quiet felt-alert'
+step "the timers' services stop and start the unit"
 
 on 1 'systemctl stop inbox'
 refuses 1 'systemctl start felt-alert-test'
@@ -52,7 +73,7 @@ boot 1
 start_inbox
 until_true received chat.example.com '^Felt: shop2 is stopped'
 until_true on 1 'test -e /srv/hc-ping.com'
-on 1 'test "$(grep -c "^shop2: " /srv/chat.example.com)" = 1'
+on 1 'test "$(grep -c "^Felt: shop2 " /srv/chat.example.com)" = 1'
 step "an undelivered message outlasts a power cut, and arrives once"
 
 refuses 1 '{ journalctl; systemctl show felt-alert felt-alert-test; } | grep "SEC[R]ET"'

@@ -49,6 +49,25 @@ extension OperatedCluster {
 
     init() throws { cluster = try OperatedCluster.chain() }
 
+    @Test func `a name that is another's in DNS is listed only for a successor, and earns no advice to replace`() throws
+    {
+        let seed = try cluster.invite(InvitationRequest(uses: 2))
+        let (berlin, paris) = (try cluster.join("web.berlin", with: seed), try cluster.join("web.paris", with: seed))
+        cluster.readings.names = NamesStatus(suffix: "felt.internal", port: 8453)
+        try cluster.rename(1, to: "web.rome")
+        #expect(try cluster.roster().machines[cluster.id(1)]?.name == "shop1")
+        let record = try #require(cluster.simulation.nodes[1].gossip?.ledger?.own)
+        let note = try #require(try cluster.view().dnsNote(on: record))
+        #expect(note.contains(" in DNS. "))
+        #expect(!note.contains("--replace"))
+
+        cluster.switchOff(paris)
+        try cluster.approve(2) { $0.replace = "web.paris" }
+        try cluster.rename(2, to: "web.paris")
+        #expect(try cluster.roster().machines[cluster.id(2)]?.name == "web.paris")
+        #expect(try cluster.roster().machines[cluster.id(berlin)]?.name == "web.berlin")
+    }
+
     @Test func `an approval takes a subnet from running containers only with force`() throws {
         let spare = try cluster.join("shop3-new", with: cluster.invite())
         let (own, inherited) = (try #require(cluster.subnet(spare)), try #require(cluster.subnet(3)))

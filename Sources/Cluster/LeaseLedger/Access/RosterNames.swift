@@ -41,13 +41,13 @@ package struct RosterNames: Sendable {
 
     package func isGroup(_ name: String) -> Bool { groups.contains(name.lowercased()) }
 
-    /// Whether a machine may take the name: it or its predecessor has had it, or the word means nothing else.
-    /// Its DNS name must not be another machine's.
+    /// Whether a machine may take the name: it or its predecessor has had it, or the word means nothing else,
+    /// not even in DNS.
     package func isFree(_ name: String, for node: NodeID) -> Bool {
-        guard rivals(for: name, of: node).isEmpty else { return false }
         if listed(name).contains(node) { return true }
         let isInherited = successorsByName[name.lowercased()]?.contains(node) == true
-        return listed(name).isEmpty && (removed(name).isEmpty || isInherited) && !isGroup(name)
+        let isUnused = removed(name).isEmpty && rivals(for: name, of: node).isEmpty
+        return listed(name).isEmpty && (isUnused || isInherited) && !isGroup(name)
             && !["all", "self"].contains(name.lowercased())
     }
 }

@@ -24,8 +24,9 @@ extension ClusterView {
                 "\(fact), because only the admin can confirm a new name. Bring \(label(of: roster.admin)) back online."
         }
         let rename = "Give it an unused name with `sudo feltd up --name NAME`."
-        guard let holder = rival ?? names.listed(record.name).min() ?? names.removed(record.name).min() else {
-            return "\(fact), because its new name has a meaning in allow rules. \(rename)"
+        guard let holder = names.listed(record.name).min() ?? names.removed(record.name).min() else {
+            let cause = rival.map { "is that of \(label(of: $0)) in DNS" } ?? "has a meaning in allow rules"
+            return "\(fact), because its new name \(cause). \(rename)"
         }
         let note = "\(fact), because its new name is reserved for \(label(of: holder)). \(rename)"
         let mayReplace = holder != roster.admin && roster.removal(of: holder)?.successor == nil

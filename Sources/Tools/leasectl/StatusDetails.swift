@@ -58,7 +58,7 @@ struct StatusDetails {
     private var encryptionFacts: [Table.Fact] {
         let plane = status.dataplane
         guard plane.automatic != true, let unencrypted = plane.unencrypted else {
-            return [("Encryption", plane.encryption ?? "unknown until the routes are set up", .plain)]
+            return [("Encryption", plane.encryption ?? "unknown: feltd has set up no routes", .plain)]
         }
         guard unencrypted > 0 else { return [("Encryption", "all traffic to peers", .good)] }
         let peers = unencrypted == 1 ? "1 peer is" : "\(unencrypted) peers are"

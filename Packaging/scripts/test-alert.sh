@@ -44,11 +44,13 @@ step "ntfy, mail, a chat and the heartbeat work in the sandbox, without root"
 on 1 'cp /etc/felt/alert.env /srv/good.env'
 for line in "'--ignore shop2 shop4'" "'--ignore shop2' # closed" "'--ignore :dwon'" "'--expect till'"; do
     { block chat && echo "FELT_ALERT_OPTIONS=$line"; } | configure
-    refuses 1 'systemctl restart felt-alert'
+    refuses 1 'systemctl reset-failed; systemctl restart felt-alert'
 done
-printf '\357\273\277FELT_ALERT_RUN=true\n' | configure
-refuses 1 'systemctl reset-failed; systemctl restart felt-alert'
-{ block chat && block options; } | configure
+for line in $'\xEF\xBB\xBF'FELT_ALERT_RUN=true "FELT_ALERT_RUN='true' # for now"; do
+    echo "$line" | configure
+    refuses 1 'systemctl reset-failed; systemctl restart felt-alert'
+done
+{ block mail && block options; } | configure
 on 1 'systemctl stop feltd; systemctl reset-failed; systemctl restart felt-alert; systemctl start feltd'
 on 1 'systemctl start felt-alert-test; grep -q "till.shop2 is missing" /run/felt-alert-test'
 step "a wrong file fails the restart, and a right one starts without feltd"

@@ -126,6 +126,15 @@ import Testing
         #expect(run.status == (isReady ? -SIGTERM : 64), "\(run)")
     }
 
+    @Test(arguments: [
+        ("true \"URL\"# my phone", 64), ("true # my phone", 0), (#"true "a# b""#, 0), ("true URL#top -s", 0),
+        ("true $# ${HOME# }", 0),
+    ])
+    func `a comment that systemd has joined to the command is refused`(command: String, status: Int32) throws {
+        let run = try LeasectlRun(["alert", "--test", "--socket", "/none"], environment: ["FELT_ALERT_RUN": command])
+        #expect(run.status == status, "\(run)")
+    }
+
     @Test func `a metered machine does not watch`() throws {
         cluster.metered[1] = 0
         #expect(try watch().contains("on an unmetered machine"))

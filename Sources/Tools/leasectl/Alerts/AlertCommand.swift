@@ -51,6 +51,11 @@ struct AlertCommand: ParsableCommand {
                 "give --run, or set FELT_ALERT_RUN; the service reads /etc/felt/alert.env, and skips a line that begins "
                     + "with `export` or a byte-order mark")
         }
+        // systemd joins a comment to the value before it, so the shell would take it for more arguments.
+        let variable = getenv("FELT_ALERT_RUN").map { String(cString: $0) } ?? ""
+        guard command != nil || !variable.contains(/[^\s$\\]# [^'"}\n]*$/) else {
+            throw ControlError(.badRequest, "FELT_ALERT_RUN ends in a comment; give the comment a line of its own")
+        }
         guard after <= 30 * 86_400 else { throw ControlError(.badRequest, "--after must be at most 30d") }
         guard (60...365 * 86_400).contains(remind ?? 60) else {
             throw ControlError(.badRequest, "--remind must be from 1m to 365d; leave it out for no reminders")

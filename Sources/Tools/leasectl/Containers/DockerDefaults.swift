@@ -129,8 +129,26 @@ struct DockerDefaults {
         var settings = try parsed { try JSONValue(parsing: $0) }
         let daemon = DockerCommandLine()
         try check(daemon, for: lease)
-        // docker0 must not use the lease, nor remember it from an earlier start. dockerd refuses an address for a
-        // bridge that the user names, and for "none".
+        try placeDefaultBridge(in: &settings, outside: lease, daemon, at: present)
+        // Earlier releases of Docker cannot divide an IPv6 pool.
+        let ipv6 = release >= 27 && !refusesIPv6 ? lease.ipv6Subnet : nil
+        let hadIPv6 =
+            try otherPools(than: lease) == nil
+            && settings["default-address-pools"]?.elements.last?["base"]?.string?.hasSuffix("/64") == true
+        let pools = [("\(lease.subnet)", length)] + (ipv6.map { [("\($0)", 80)] } ?? [])
+        settings["default-address-pools"] = .array(pools.map { .object(["base": .string($0), "size": .number($1)]) })
+        if release >= 24 {
+            try setNetworkOptions(
+                in: &settings, for: lease, hasIPv6: ipv6 != nil, hadIPv6: hadIPv6, usesNftables: isFirewallOfNftables)
+        }
+        return settings.pretty + "\n"
+    }
+
+    /// docker0 must not use the lease, nor remember it from an earlier start.
+    private func placeDefaultBridge(
+        in settings: inout JSONValue, outside lease: LeaseVariables, _ daemon: DockerCommandLine, at present: String?
+    ) throws {
+        // dockerd refuses an address for a bridge that the user names, and for "none".
         let namesBridge = daemon["--bridge"] != nil || settings.given("bridge") != nil
         var bridge: IPv4Address?
         if case .string(let text)? = settings["bip"] { bridge = Self.address(in: text) }
@@ -141,34 +159,30 @@ struct DockerDefaults {
             }
             settings["bip"] = .string(present ?? "172.17.0.1/16")
         }
-        // Earlier releases of Docker cannot divide an IPv6 pool.
-        let ipv6 = release >= 27 && !refusesIPv6 ? lease.ipv6Subnet : nil
-        let hadIPv6 =
-            try otherPools(than: lease) == nil
-            && settings["default-address-pools"]?.elements.last?["base"]?.string?.hasSuffix("/64") == true
-        let pools = [("\(lease.subnet)", length)] + (ipv6.map { [("\($0)", 80)] } ?? [])
-        settings["default-address-pools"] = .array(pools.map { .object(["base": .string($0), "size": .number($1)]) })
-        if release >= 24 {
-            let prefix = "com.docker.network."
-            var drivers = settings.given("default-network-opts") ?? .object([:])
-            var options = drivers.given("bridge") ?? .object([:])
-            options["\(prefix)driver.mtu"] = .string("\(lease.mtu ?? 1_450)")
-            if isFirewallOfNftables { options["\(prefix)bridge.gateway_mode_ipv4"] = .string("nat-unprotected") }
-            if ipv6 != nil || hadIPv6 { options["\(prefix)enable_ipv6"] = ipv6.map { _ in .string("true") } }
-            if isFirewallOfNftables, ipv6 != nil {
-                options["\(prefix)bridge.gateway_mode_ipv6"] = .string("nat-unprotected")
-            }
-            if try !isFirewallOfNftables && hasPool(of: lease) && !wasUnprotected {
-                // With iptables, the mode would leave the projects open to each other.
-                for family in ["ipv4", "ipv6"] {
-                    let key = "\(prefix)bridge.gateway_mode_\(family)"
-                    if options[key] == .string("nat-unprotected") { options[key] = nil }
-                }
-            }
-            drivers["bridge"] = options
-            settings["default-network-opts"] = drivers
+    }
+
+    /// The options that every new network gets.
+    private func setNetworkOptions(
+        in settings: inout JSONValue, for lease: LeaseVariables, hasIPv6: Bool, hadIPv6: Bool, usesNftables: Bool
+    ) throws {
+        let prefix = "com.docker.network."
+        var drivers = settings.given("default-network-opts") ?? .object([:])
+        var options = drivers.given("bridge") ?? .object([:])
+        options["\(prefix)driver.mtu"] = .string("\(lease.mtu ?? 1_450)")
+        if usesNftables { options["\(prefix)bridge.gateway_mode_ipv4"] = .string("nat-unprotected") }
+        if hasIPv6 || hadIPv6 { options["\(prefix)enable_ipv6"] = hasIPv6 ? .string("true") : nil }
+        if usesNftables, hasIPv6 {
+            options["\(prefix)bridge.gateway_mode_ipv6"] = .string("nat-unprotected")
         }
-        return settings.pretty + "\n"
+        if try !usesNftables && hasPool(of: lease) && !wasUnprotected {
+            // With iptables, the mode would leave the projects open to each other.
+            for family in ["ipv4", "ipv6"] {
+                let key = "\(prefix)bridge.gateway_mode_\(family)"
+                if options[key] == .string("nat-unprotected") { options[key] = nil }
+            }
+        }
+        drivers["bridge"] = options
+        settings["default-network-opts"] = drivers
     }
 }
 

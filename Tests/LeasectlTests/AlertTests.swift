@@ -238,6 +238,24 @@ import Testing
         #expect(pass(9) == ["shop3, shop4 are down"])
     }
 
+    @Test func `shops that say goodbye cast no doubt on the watcher's uplink`() {
+        #expect(pass(1) == [])
+        cluster.liveness = [2: .left, 3: .left, 4: .left]
+        #expect(pass(9) == ["shop2, shop3, shop4 are down"])
+        #expect(!lastText.contains("Either side"))
+    }
+
+    @Test func `the end that paths share is not blamed for causes at their other ends`() {
+        let hub = MachineFault.Machine(unknown: "hub")
+        let changes = ["a", "b"].map(MachineFault.Machine.init(unknown:)).map { shop in
+            let fault = MachineFault(machines: [hub, shop], code: "no-path", text: "", culprit: shop.nodeID)
+            return AlertMessage.Change(event: .began, fault: fault, since: 0, until: nil)
+        }
+        let text = AlertText(from: "hub", open: changes).text(on: changes, isolation: .none)
+        #expect(text.hasPrefix("Felt: faults on a, b\n"))
+        #expect(text.hasSuffix(", on a, b.\n"))
+    }
+
     @Test func `a metered machine is down since the first survey that misses it`() {
         cluster.metered[4] = 14 * 86_400
         #expect(pass(5) == [])
@@ -280,7 +298,7 @@ import Testing
         cluster.containers[2] = ["till", "db"]
         #expect(pass(1) == [])
         cluster.containers[2] = ["db"]
-        #expect(pass(3) == ["shop2 has no container till"])
+        #expect(pass(3) == ["shop2 is missing the container till"])
         #expect(last?.faults.map(\.container) == ["till.shop2"])
         cluster.containers[2] = []
         #expect(pass(9).count == 1)
@@ -321,6 +339,35 @@ import Testing
         #expect(pass(3).count == 1)
     }
 
+    @Test func `missing containers share a paragraph, below the machines that are down`() throws {
+        expected = try (1...12).map { try ExpectedName(parsing: "app\($0).shop2") }
+        cluster.liveness[3] = .left
+        #expect(pass(9) == ["faults on shop2, shop3"])
+        #expect(lastText.contains("\n\nshop3: is stopped\n"))
+        #expect(lastText.ranges(of: "not healthy").count == 1)
+        #expect(lastText.contains("app9.shop2"))
+    }
+
+    @Test(arguments: [false, true])
+    func `the containers of a forgotten machine raise no alarm until it is removed`(wasMissing: Bool) throws {
+        try expect("till.shop3")
+        cluster.fake.isManaged = true
+        cluster.containers[3] = wasMissing ? [] : ["till"]
+        #expect(pass(9).count == (wasMissing ? 1 : 0))
+        cluster.liveness[3] = .unreachable
+        #expect(pass(9).count == 1)
+        cluster.expired = [3]
+        #expect(pass(99) == ["shop3 expired or forgotten"])
+        #expect(tracker.open.isEmpty)
+        cluster.fake.isManaged = false
+        #expect(pass(9) == ["shop3 is not in the cluster, but --expect names it"])
+        cluster.liveness = [:]
+        cluster.expired = []
+        cluster.containers[3] = []
+        #expect(pass(9) == ["shop3 is missing the container till"])
+        #expect(tracker.open.count == 1)
+    }
+
     @Test func `a metered machine's container gets twelve minutes`() throws {
         try expect("till.shop4")
         cluster.metered[4] = 10
@@ -351,6 +398,8 @@ import Testing
     @Test func `a reminder is due once in each interval, also if the clock is set back`() {
         let due = [0, 599, 600, 601, 5, 1_199, 1_200].filter { tracker.takeReminder(every: 600, at: $0) }
         #expect(due == [600, 1_200])
+        tracker.noteReminderSent(at: 3_000)
+        #expect([3_060, 3_600].filter { tracker.takeReminder(every: 600, at: $0) } == [3_600])
         let isDueWhenOff = tracker.takeReminder(every: nil, at: 9_000)
         #expect(!isDueWhenOff)
     }

@@ -12,19 +12,22 @@ struct MachineFault: Codable, Hashable {
     var code: String
     /// Completes a sentence that begins with the first machine's name.
     var text: String
-    /// Why the path is missing.
+    /// Why the path or the container is missing.
     var cause: String?
+    /// The end of the path at which that cause lies. Nil if it is unknown.
+    var culprit: NodeIdentifier?
     var fix: Fix?
     /// Whether it fails `status --all` without --strict.
     var fails = false
     /// True if the machine is on the member list, but has no record.
     var isOnlyListed = false
-    /// The NAME.MACHINE of `alert --expect` that is missing.
+    /// The NAME.MACHINE of `alert --expect` that is missing, or that cannot be checked.
     var container: String?
 
     var problem: Problem { Problem.all.first { $0.name == code } ?? .unknown }
     var nodeIDs: [NodeIdentifier] { machines.map(\.nodeID) }
     var isSilence: Bool { code == Problem.down.code || code == Problem.unanswered.code }
+    var isMissingContainer: Bool { container != nil && cause != nil }
     var sentence: String { "\(machines.first?.node ?? "") \(text)" }
 }
 
@@ -44,6 +47,7 @@ extension MachineFault {
         self.init(.noPath, of: row, text: "has no path to \(peer.node)")
         machines.append(peer)
         cause = path.message
+        culprit = path.side.map { $0 == .here ? row.nodeID : peer.nodeID }
         fix = path.anyFix ?? fix
         self.fails = fails
     }

@@ -87,7 +87,8 @@ struct AlertSurvey {
         if case .off = names { return expected.fault(ofWatcher: watcher) }
         let machines = expected.machines(in: fleet)
         let running = machines.filter { heard.contains($0.nodeID) && $0.report?.ready != false }
-        guard case .listed(let names) = names, machines.isEmpty || !running.isEmpty else { return nil }
+        let isUnknown = machines.isEmpty && !expected.isOnlyListed(in: fleet)
+        guard case .listed(let names) = names, isUnknown || !running.isEmpty else { return nil }
         guard let fault = expected.fault(on: running, among: names) else {
             foundNames.insert(expected.text)
             return nil
@@ -105,6 +106,9 @@ struct AlertSurvey {
             row.path.flatMap { [.lan, .direct, .relayed, .idle].contains($0.kind) ? $0.kind == .lan : nil }
         }
     }
+
+    /// Whether the machine has said that it stops, which shows that it was still heard.
+    func isStopped(_ fault: MachineFault) -> Bool { row(of: fault)?.liveness == .left }
 
     func isMember(_ nodeID: NodeIdentifier) -> Bool { rows[nodeID] != nil }
 
@@ -138,11 +142,17 @@ struct AlertSurvey {
     /// How a fault that is not among `faults` has ended. Nil unless this survey proves that it has.
     func ending(of fault: MachineFault) -> AlertMessage.Event? {
         if fault.problem == .daemonDown { return .recovered }
-        if let container = fault.container { return foundNames.contains(container) ? .recovered : nil }
+        if let container = fault.container {
+            if foundNames.contains(container) { return .recovered }
+            // A name that could not be checked may turn out to be missing, which is another fault.
+            let isChecked = faults.values.contains { $0.isMissingContainer && $0.container == container }
+            guard fault.isMissingContainer else { return isChecked ? .recovered : nil }
+        }
         let ends = fault.nodeIDs.compactMap { rows[$0] }
         if !removed.isDisjoint(with: fault.nodeIDs) { return .removed }
         if ends.contains(where: { $0.has(.departed) }) { return .left }
         guard ends.count == fault.machines.count else { return isReady ? .expired : nil }
+        guard fault.container == nil else { return nil }
         return ends.allSatisfy { heard.contains($0.nodeID) && !$0.mayHide(fault) } ? .recovered : nil
     }
 
@@ -166,7 +176,7 @@ struct AlertSurvey {
 extension MachineFault {
     /// The same for both directions of a path, and while a silent machine goes from `unanswered` to `down`.
     var key: String {
-        if let container { return "\(code) \(container)" }
+        if let container { return "\(isMissingContainer ? code : "unchecked") \(container)" }
         var kind = isSilence ? Problem.down.code : code
         if isOnlyListed { kind = "listed" }
         return ([kind] + nodeIDs.map(\.rawValue).sorted()).joined(separator: " ")

@@ -43,7 +43,12 @@ struct AlertText {
         }
         let groups = Self.groups(of: changes)
         let needsHeadings = groups.count > 1 || !paragraphs.isEmpty || !Self.fitsVerdict(changes)
-        return message(verdict, paragraphs + groups.map { paragraph(on: $0, hasHeading: needsHeadings) })
+        for group in groups {
+            let repeatsVerdict =
+                paragraphs.isEmpty && verdict.hasPrefix(Self.heading(of: group).replacing(": ", with: " "))
+            paragraphs.append(paragraph(on: group, hasHeading: needsHeadings && !repeatsVerdict))
+        }
+        return message(verdict, paragraphs)
     }
 
     func reminder(ignored: [MachineFault]) -> String {
@@ -53,7 +58,7 @@ struct AlertText {
             ("Hidden by --ignore:", Self.groups(of: hidden).map(Self.heading)),
         ]
         return message(
-            "reminder: \(open.count) open, \(ignored.count) ignored",
+            "reminder: \(open.count) open" + (ignored.isEmpty ? "" : ", \(ignored.count) ignored"),
             lists.filter { !$1.isEmpty }.map { ([$0] + $1).joined(separator: "\n") })
     }
 
@@ -94,19 +99,23 @@ struct AlertText {
 
     /// Whether the verdict says all that the heading of this only paragraph would.
     private static func fitsVerdict(_ group: [Change]) -> Bool {
+        if group[0].event != .began, group[0].fault.isMissingContainer { return false }
         let isOfOneMachine = group.allSatisfy { $0.fault.machines.count == 1 }
         let isNamed = group[0].event != .began || group[0].fault.text == Problem.down.text
         return group.count == 1 || isNamed && isOfOneMachine && group.count <= maxSubjects
     }
 
-    /// The machines at fault. Of a path's two ends, that is the one which more of the paths share, or else both.
+    /// The machines at fault. Both ends of a path are, unless more of the paths share one of them. Then that one is, or
+    /// the end at which the cause is known to lie.
     /// - Parameter blames: false names all ends.
     private static func subject(of changes: [Change], blames: Bool = true, limit: Int) -> String {
-        let ends = changes.map(\.fault.machines).filter { $0.count > 1 }.joined()
-        let paths = Dictionary(grouping: ends, by: \.nodeID).mapValues(\.count)
-        let blamed = changes.map(\.fault.machines).flatMap { machines in
-            let most = machines.map { paths[$0.nodeID] ?? 0 }.max()
-            return machines.filter { !blames || paths[$0.nodeID] ?? 0 == most }
+        let ends = changes.map(\.fault.nodeIDs).filter { $0.count > 1 }.joined()
+        let paths = Dictionary(ends.map { ($0, 1) }, uniquingKeysWith: +)
+        let blamed = changes.map(\.fault).flatMap { fault in
+            let counts = fault.nodeIDs.map { paths[$0] ?? 0 }
+            guard blames, counts.min() != counts.max() else { return fault.machines }
+            let culprit = fault.culprit ?? fault.nodeIDs.first { paths[$0] == counts.max() }
+            return fault.machines.filter { $0.nodeID == culprit }
         }
         return Set(blamed.map { $0.node.inert(40) }).sorted().listed(limit)
     }
@@ -114,7 +123,11 @@ struct AlertText {
     // MARK: The paragraphs
 
     private static func groups(of changes: [Change]) -> [[Change]] {
-        let groups = Dictionary(grouping: changes) { "\($0.event) \($0.isUntested) \($0.fault.summary)" }
+        let groups = Dictionary(grouping: changes) { change in
+            // If the text is cut, `status --all` shows the last kind.
+            let kind = change.fault.isSilence ? 0 : change.fault.container != nil ? 1 : 2
+            return "\(change.event) \(kind) \(change.isUntested) \(change.fault.summary)"
+        }
         return groups.sorted { $0.key < $1.key }.map { $0.value.sorted { $0.fault.sentence < $1.fault.sentence } }
     }
 
@@ -132,14 +145,16 @@ struct AlertText {
             ]
         }
         var fixes: [String] = []
-        for fix in group.lazy.compactMap(advice) where fixes.count < Self.maxFixes && !fixes.contains(fix) {
-            fixes.append(fix)
+        for fix in group.lazy.compactMap(advice) where fixes.count <= Self.maxFixes && !fixes.contains(fix) {
+            fixes.append(fixes.count < Self.maxFixes ? fix : "Do the same for the others.")
         }
         return (lines + fixes).joined(separator: "\n")
     }
 
     private static func heading(of group: [Change]) -> String {
-        let (first, machines) = (group[0], subject(of: group, blames: false, limit: 24))
+        let first = group[0]
+        var machines = subject(of: group, blames: false, limit: 24)
+        if first.fault.isMissingContainer { machines = group.compactMap { $0.fault.container?.inert(60) }.listed(16) }
         if first.event == .began { return "\(machines): \(first.fault.summary.inert(240))" }
         let isOfOneEnd = first.fault.machines.count > 1 && first.event != .recovered
         return "\(machines): \(isOfOneEnd ? "one end " : "")\(first.words)"
@@ -172,7 +187,9 @@ struct AlertText {
 
 extension MachineFault {
     /// What is wrong, without the machine's name.
-    fileprivate var summary: String { machines.count > 1 ? "no path; \(cause ?? "the cause is unknown")" : text }
+    fileprivate var summary: String {
+        machines.count > 1 ? "no path; \(cause ?? "the cause is unknown")" : cause ?? text
+    }
 }
 
 extension AlertMessage.Change {

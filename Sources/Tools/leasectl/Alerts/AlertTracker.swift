@@ -94,7 +94,7 @@ struct AlertTracker: Codable, Equatable {
             return false
         }
         return expiredPeers?.contains(nodeID) == true
-            || entries.values.contains { $0.isOpen && $0.fault.container == nil && $0.fault.nodeIDs.contains(nodeID) }
+            || entries.values.contains { $0.isOpen && $0.fault.nodeIDs.contains(nodeID) }
     }
 
     private mutating func notePresent(_ fault: MachineFault, in survey: AlertSurvey, at time: Int, wait: Int)
@@ -168,13 +168,17 @@ struct AlertTracker: Codable, Equatable {
         guard survey.lostPeers.isEmpty else { return .complete }
         let distant = distantPeers ?? []
         func isDistantSilence(_ change: AlertMessage.Change) -> Bool {
-            change.event == .began && change.fault.isSilence && distant.isSuperset(of: change.fault.nodeIDs)
+            let isSilence = change.event == .began && change.fault.isSilence && !survey.isStopped(change.fault)
+            return isSilence && distant.isSuperset(of: change.fault.nodeIDs)
         }
         guard survey.callers.isDisjoint(with: distant), let latest = changes.filter(isDistantSilence).map(\.since).max()
         else { return .none }
         let together = open.count { isDistantSilence($0) && $0.since >= latest - 60 * Self.sameOutage }
         return together > 1 ? .partial : .none
     }
+
+    /// The interval counts from the delivery, which may be late.
+    mutating func noteReminderSent(at time: Int) { remindedAt = max(time, remindedAt ?? time) }
 
     /// Whether a reminder is due. The next one then is after another interval, even if there was nothing to say.
     /// - Parameter interval: in seconds. Nil without --remind.

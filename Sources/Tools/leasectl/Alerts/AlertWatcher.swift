@@ -161,6 +161,7 @@ struct AlertWatcher {
             do {
                 try settings.sender?.run(input: try input(for: message))
                 state.outbox.removeFirst()
+                if message.reminder != nil { state.tracker.noteReminderSent(at: time(nil)) }
                 save()
                 failures = 0
                 nextAttempt = .now

@@ -36,6 +36,9 @@ struct ExpectedName {
         }
     }
 
+    /// Whether MACHINE is on the member list, but has no record. It then counts as down.
+    func isOnlyListed(in fleet: Fleet) -> Bool { fleet.forgotten.contains { $0.node.isMachine(called: machine) } }
+
     /// Nil if one of these machines has the name. Without any machine, the fault is that MACHINE is unknown.
     func fault(on machines: [MachineRow], among names: [NameInfo]) -> MachineFault? {
         guard let row = machines.first else {
@@ -46,11 +49,12 @@ struct ExpectedName {
         }
         let published = names.filter { name in machines.contains { $0.nodeID == name.nodeID } }
         guard !published.contains(where: { $0.fullName.hasPrefix(text + ".") }) else { return nil }
-        let cause =
-            published.isEmpty ? ", nor any other name: its containers are down, or its feltd has --no-names" : ""
+        let others = "; the machine has no names at all, so its runtime may be down, or its feltd may have --no-names"
         return MachineFault(
             machines: [.init(node: row.label, nodeID: row.nodeID)], code: Self.code,
-            text: "has no container \(name)\(cause)", fix: .run("\(.leasectl) names"), container: text)
+            text: "is missing the container \(name)",
+            cause: "not running, or not healthy" + (published.isEmpty ? others : ""),
+            fix: .run("\(.leasectl) names"), container: text)
     }
 
     /// The fault while the watcher has no names. Its feltd may have got --no-names after the watcher's start.

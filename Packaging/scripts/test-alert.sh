@@ -52,8 +52,9 @@ for line in $'\xEF\xBB\xBF'FELT_ALERT_RUN=true "FELT_ALERT_RUN='true' # for now"
 done
 { block mail && block options; } | configure
 on 1 'systemctl stop feltd; systemctl reset-failed; systemctl restart felt-alert; systemctl start feltd'
+on 1 'systemctl kill --signal STOP feltd; systemctl restart felt-alert; systemctl kill --signal CONT feltd'
 on 1 'systemctl start felt-alert-test; grep -q "till.shop2 is missing" /run/felt-alert-test'
-step "a wrong file fails the restart, and a right one starts without feltd"
+step "a wrong file fails the restart, and a right one starts while feltd is down or hangs"
 
 on 1 "$(block hours)"
 on 1 'systemctl list-timers | grep -c alert-hours@ | grep -qx 2; systemctl start alert-hours@stop'

@@ -80,7 +80,10 @@ struct AlertWatcher {
     /// Throws if the options do not fit this machine.
     /// - Returns: its name. Nil if its feltd does not answer.
     private func checkStart() throws -> String? {
-        guard let status = try checkedStatus() else { return nil }
+        var options = settings.options
+        // The boot waits for this, and a feltd that hangs must not make the unit's start time out.
+        options.timeout = min(options.timeout, 3)
+        guard let status = try checkedStatus(options) else { return nil }
         guard status.names == nil, status.ready, !expected.isEmpty else { return status.node }
         throw ControlError(
             .badRequest, "--expect needs names, and \(status.node)'s feltd has --no-names; remove either")
@@ -99,10 +102,10 @@ struct AlertWatcher {
 
     /// Nil if feltd does not answer.
     /// - Throws: if this machine or this user must not watch.
-    private func checkedStatus() throws -> StatusInfo? {
+    private func checkedStatus(_ options: GlobalOptions) throws -> StatusInfo? {
         let status: StatusInfo
         do throws(ControlClientError) {
-            status = try settings.options.connect().call(ControlMethods.status)
+            status = try options.connect().call(ControlMethods.status)
         } catch {
             if case .unreachable(_, EACCES) = error { throw error }
             return nil
@@ -117,7 +120,7 @@ struct AlertWatcher {
         // Nobody waits for the answer, so a slow link gets more time than with `status`.
         options.timeout = options.givenTimeout ?? 15
         let now = time(nil)
-        let status = try checkedStatus()
+        let status = try checkedStatus(settings.options)
         let fleet = status == nil ? nil : try? FleetStatus(options: options, node: nil).survey().fleet
         let name = status?.node ?? state.name ?? ProcessInfo.processInfo.hostName
         state.name = name

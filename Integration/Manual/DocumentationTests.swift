@@ -17,7 +17,9 @@ extension Integration {
         ].map { "image \($0)" }
         private static let withoutNode = "lab without "
         /// test-alert.sh runs these, and test-image.sh the last.
-        private static let alertLabels = ["alert ntfy", "alert chat", "alert mail", "alert heartbeat", "image alert"]
+        private static let alertLabels = [
+            "alert ntfy", "alert chat", "alert mail", "alert heartbeat", "alert options", "alert hours", "image alert",
+        ]
 
         @Test func `every runnable block has a label that a test runs`() throws {
             for block in try DocumentationBlock.all() where !Self.alertLabels.contains(block.label) {

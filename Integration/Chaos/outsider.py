@@ -1,8 +1,8 @@
 #!/usr/bin/env python3
 """Attacks a member from the network without having a key. The attacker floods the member as fast as this machine can
 send, from its own address, from unknown ones and from that of a member. Then it replays everything that it has
-recorded. No node may be declared dead, no table may change, the daemon must answer, and its CPU time is bounded. Needs
-root, iproute2, nftables and gcc."""
+recorded. No node may be declared dead, no table may change, and the daemon must answer. It may keep only one core busy,
+and try to open only as many forgeries as its budget allows. Needs root, iproute2, nftables and gcc."""
 
 import os
 import socket
@@ -17,8 +17,10 @@ from storm import Storm, parser
 
 PORT = 8473
 HARDWARE = bytes.fromhex("02fe170000ee")
-# In CPU cores, without the kernel's own time for receiving.
-CPU_BOUND = 0.8
+# In CPU cores. One thread reads every datagram, so a fast sender can keep it busy. The other threads must stay idle.
+CPU_BOUND = 1.05
+# The forgeries a second that OpenBudget allows one unknown address, and all of them together.
+BUDGET_OF_ONE, BUDGET_OF_ALL = 200, 20_000
 
 
 def arguments():
@@ -77,7 +79,7 @@ class Outsider(Storm):
         hardware = bytes.fromhex(self.field.hardware_address(1).replace(":", ""))
         return hardware + HARDWARE + b"\x08\x00" + header + struct.pack(">HHHH", PORT, PORT, 8 + len(payload), 0) + payload
 
-    def attack(self, name, frames, seconds):
+    def attack(self, name, frames, seconds, budget=BUDGET_OF_ONE):
         """Sends for that many seconds and checks the victim, n1."""
         victim = self.machines[1]
         tables, before = self.tables(), victim.ask("status")["gossip"]
@@ -104,6 +106,9 @@ class Outsider(Storm):
                  f"slowest answer {slowest * 1000:.0f} ms, {counted}")
         if share > CPU_BOUND:
             raise Failure(f"{name}: {share:.0%} of a core")
+        # The budget begins with a second's worth, and the last second covers the request for the counters.
+        if counted.get("datagramsForged", 0) > budget * (elapsed + 2):
+            raise Failure(f"{name}: {counted['datagramsForged']} forgeries were tried")
         if slowest > 1:
             raise Failure(f"{name}: status took {slowest:.1f} s")
         if self.suspicions() != suspicions:
@@ -131,7 +136,8 @@ class Outsider(Storm):
         self.attack("forgeries", [self.frame("172.30.9.9", target, each) for each in forged], seconds)
         strangers = [f"172.30.{self.chance.randint(16, 250)}.{self.chance.randint(1, 250)}" for _ in range(2_000)]
         self.attack("forgeries of many strangers", [
-            self.frame(source, target, forged[index % len(forged)]) for index, source in enumerate(strangers)], seconds)
+            self.frame(source, target, forged[index % len(forged)]) for index, source in enumerate(strangers)], seconds,
+            BUDGET_OF_ALL)
         recorded = self.record(self.given.record)
         self.say(f"recorded {len(recorded)} datagrams in {self.given.record:.0f} s")
         self.attack("replay", recorded, seconds)

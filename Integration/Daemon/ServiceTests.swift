@@ -48,7 +48,8 @@ extension Integration {
             for (name, unit) in try SystemdUnit.services() {
                 #expect(!(unit["Wants"] + unit["After"]).joined().contains("network-online"), "\(name)")
                 #expect(!(unit["Wants"] + unit["Requires"]).joined().contains("felt-wait"), "\(name)")
-                guard unit["Type"] != [] else { continue }
+                // `leasectl alert` limits its own start, as test-alert.sh shows.
+                guard unit["Type"] != [], name != "felt-alert.service" else { continue }
                 let seconds = try #require(Int(unit["TimeoutStartSec"].joined()), "\(name)")
                 limits[name] = seconds
             }

@@ -46,15 +46,19 @@ for line in "'--ignore shop2 shop4'" "'--ignore shop2' # closed" "'--ignore :dwo
     { block chat && echo "FELT_ALERT_OPTIONS=$line"; } | configure
     refuses 1 'systemctl reset-failed; systemctl restart felt-alert'
 done
-for line in $'\xEF\xBB\xBF'FELT_ALERT_RUN=true "FELT_ALERT_RUN='true' # for now"; do
-    echo "$line" | configure
-    refuses 1 'systemctl reset-failed; systemctl restart felt-alert'
-done
+echo $'\xEF\xBB\xBF'FELT_ALERT_RUN=true | configure
+refuses 1 'systemctl reset-failed; systemctl restart felt-alert'
 { block mail && block options; } | configure
 on 1 'systemctl stop feltd; systemctl reset-failed; systemctl restart felt-alert; systemctl start feltd'
-on 1 'systemctl kill --signal STOP feltd; systemctl restart felt-alert; systemctl kill --signal CONT feltd'
+on 1 'systemctl kill --signal STOP feltd; timeout 10 systemctl restart felt-alert; systemctl kill --signal CONT feltd'
 on 1 'systemctl start felt-alert-test; grep -q "till.shop2 is missing" /run/felt-alert-test'
 step "a wrong file fails the restart, and a right one starts while feltd is down or hangs"
+
+echo "FELT_ALERT_RUN='true' # for now" | configure
+drop_in 1 felt-alert.service <<<$'[Service]\nExecStartPre=/bin/sleep 11'
+on 1 'systemctl reset-failed; systemctl restart felt-alert; rm -r /etc/systemd/system/felt-alert.service.d; systemctl daemon-reload'
+until_true on 1 'journalctl -u felt-alert | grep "ends in a comment"'
+step "neither a slow drop-in nor a comment after the command stops the unit"
 
 on 1 "$(block hours)"
 on 1 'systemctl list-timers | grep -c alert-hours@ | grep -qx 2; systemctl start alert-hours@stop'

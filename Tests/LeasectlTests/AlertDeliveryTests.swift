@@ -127,12 +127,13 @@ import Testing
     }
 
     @Test(arguments: [
-        ("true \"URL\"# my phone", 64), ("true # my phone", 0), (#"true "a# b""#, 0), ("true URL#top -s", 0),
-        ("true $# ${HOME# }", 0),
+        ("true \"URL\"# my phone", true), ("true # my phone", false), (#"true "a# b""#, false),
+        ("true URL#top -s", false), ("true $# ${HOME# }", false),
     ])
-    func `a comment that systemd has joined to the command is refused`(command: String, status: Int32) throws {
+    func `a comment that systemd has joined to the command gets a note`(command: String, isNoted: Bool) throws {
         let run = try LeasectlRun(["alert", "--test", "--socket", "/none"], environment: ["FELT_ALERT_RUN": command])
-        #expect(run.status == status, "\(run)")
+        #expect(run.status == 0, "\(run)")
+        #expect(run.errors.contains("ends in a comment") == isNoted, "\(run)")
     }
 
     @Test func `a metered machine does not watch`() throws {

@@ -51,10 +51,10 @@ struct AlertCommand: ParsableCommand {
                 "give --run, or set FELT_ALERT_RUN; the service reads /etc/felt/alert.env, and skips a line that begins "
                     + "with `export` or a byte-order mark")
         }
-        // systemd joins a comment to the value before it, so the shell would take it for more arguments.
+        // systemd joins a comment to the value before it. Some commands still work, so this is no error.
         let variable = getenv("FELT_ALERT_RUN").map { String(cString: $0) } ?? ""
-        guard command != nil || !variable.contains(/[^\s$\\]# [^'"}\n]*$/) else {
-            throw ControlError(.badRequest, "FELT_ALERT_RUN ends in a comment; give the comment a line of its own")
+        if command == nil, variable.contains(/[^\s$\\]# [^'"}\n]*$/) {
+            Console.note("FELT_ALERT_RUN ends in a comment, which may become arguments; give it a line of its own")
         }
         guard after <= 30 * 86_400 else { throw ControlError(.badRequest, "--after must be at most 30d") }
         guard (60...365 * 86_400).contains(remind ?? 60) else {

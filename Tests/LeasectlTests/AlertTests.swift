@@ -276,6 +276,16 @@ import Testing
         #expect(lastText.contains("run on the admin: sudo leasectl node remove \(id)") == wasReported)
     }
 
+    @Test func `in JSON, a fault ends under its first name although a successor has taken that`() {
+        cluster.fake = FakeCluster(size: 4) { "shop\($0 + 1)" }
+        cluster.liveness[3] = .unreachable
+        #expect(pass(9) == ["shop3 does not answer"])
+        cluster.fake = FakeCluster(size: 4) { "shop\(min($0 + 1, 3))" }
+        cluster.expired = [3]
+        #expect(pass(9) == ["shop3 (\(cluster.fake.members[2].nodeID.short)) expired or forgotten"])
+        #expect(last?.faults.flatMap(\.machines).map(\.node) == ["shop3"])
+    }
+
     @Test func `a forgotten machine that returns is watched again, and an unreported one is reported`() {
         cluster.fake.isManaged = true
         cluster.expired = [3]

@@ -6,7 +6,7 @@ struct AlertMessage: Codable, Equatable {
 
     struct Change {
         let event: Event
-        let fault: MachineFault
+        var fault: MachineFault
         /// Unix times.
         let since: Int
         let until: Int?
@@ -14,6 +14,18 @@ struct AlertMessage: Codable, Equatable {
         var isUntested = false
         /// The machine that has expired, if it is still on the member list.
         var stillListed: NodeIdentifier?
+        /// The machines that are gone, and whose names others have.
+        var replaced: [MachineFault.Machine] = []
+
+        /// The same change with the IDs of the replaced machines in their names. JSON keeps the plain names, by which
+        /// a program may find the fault's beginning.
+        fileprivate var labelled: Change {
+            var change = self
+            for (index, machine) in fault.machines.enumerated() where replaced.contains(machine) {
+                change.fault.machines[index].node += " (\(machine.nodeID.short))"
+            }
+            return change
+        }
 
         var fix: Fix? {
             if event == .began { return fault.fix }
@@ -72,7 +84,7 @@ struct AlertMessage: Codable, Equatable {
     /// - Parameter words: knows the faults that are open after these changes.
     init(_ changes: [Change], isolation: Isolation, in words: AlertText) {
         let changes = changes.sorted { ($0.event.rawValue, $0.fault.sentence) < ($1.event.rawValue, $1.fault.sentence) }
-        text = words.text(on: changes, isolation: isolation)
+        text = words.text(on: changes.map(\.labelled), isolation: isolation)
         watcher = words.watcher
         faults = changes.prefix(Self.maxItems).map { change in
             var item = Item(change.fault, since: change.since)

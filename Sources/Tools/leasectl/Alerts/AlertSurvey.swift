@@ -161,16 +161,18 @@ struct AlertSurvey {
 
     func isMetered(_ fault: MachineFault) -> Bool { row(of: fault)?.path?.metered == true }
 
-    /// The machines under their current names. One that is gone gets its ID, too, if another has its name.
-    func renamed(_ machines: [MachineFault.Machine], after event: AlertMessage.Event) -> [MachineFault.Machine] {
+    /// The machines under their current names.
+    func renamed(_ machines: [MachineFault.Machine]) -> [MachineFault.Machine] {
         machines.map { machine in
-            guard let row = rows[machine.nodeID], row.liveness != .banned else {
-                let isAmbiguous = event != .recovered && hasNamesake(machine)
-                let label = isAmbiguous ? "\(machine.node) (\(machine.nodeID.short))" : machine.node
-                return MachineFault.Machine(node: label, nodeID: machine.nodeID)
-            }
+            guard let row = rows[machine.nodeID], row.liveness != .banned else { return machine }
             return MachineFault.Machine(node: row.label, nodeID: row.nodeID)
         }
+    }
+
+    /// Whether the machine is gone, and another has its name.
+    func isReplaced(_ machine: MachineFault.Machine) -> Bool {
+        let isGone = rows[machine.nodeID].map { $0.liveness == .banned } ?? true
+        return isGone && hasNamesake(machine)
     }
 
     private func row(of fault: MachineFault) -> MachineRow? { fault.nodeIDs.first.flatMap { rows[$0] } }

@@ -127,7 +127,7 @@ struct AlertTracker: Codable, Equatable {
         let doubled = event == .recovered ? wait << min(entry.returns ?? 0, Self.maxDoublings) : wait
         let minutesLeft = max(wait, min(doubled, Self.maxWait)) - Int(entry.absences)
         if entry.absences < .max { entry.absences += 1 }
-        entry.fault.machines = survey.renamed(entry.fault.machines, after: event)
+        entry.fault.machines = survey.renamed(entry.fault.machines)
         entry.sightings = 0
         entry.until = entry.until ?? time
         entries[key] = entry
@@ -150,6 +150,7 @@ struct AlertTracker: Codable, Equatable {
         var change = AlertMessage.Change(
             event: candidate.event, fault: entry.fault, since: entry.since, until: entry.until)
         change.isUntested = change.event == .recovered && survey.isUntested(entry.fault)
+        if change.event != .recovered { change.replaced = entry.fault.machines.filter(survey.isReplaced) }
         if change.event == .expired, let nodeID = entry.fault.nodeIDs.first(where: survey.onlyListed.contains) {
             change.stillListed = nodeID
             expiredPeers = (expiredPeers ?? []).union([nodeID])

@@ -165,7 +165,8 @@ test_new() {
     until_true kubectl get node shop3
     start_pod 3
     expect_connected 1 3
-    step "a later node joins"
+    for machine in 1 2 3; do until_true on $machine 'test ! -e /var/lib/kube-felt/new-node'; done
+    step "a later node joins, and no node would discard its keys any more"
 
     quietly kubectl expose pod web2-0 --port 80 --cluster-ip 10.96.0.80
     for machine in 1 2 3; do until_true fetches $machine 10.96.0.80; done

@@ -100,10 +100,17 @@ def metered_sites(world: World, kind: str = "filtering", former: str = "") -> No
     Machine(world, "b", "--metered", router=Router(world, kind), host=20)
 
 
-def metered_and_symmetric(world: World) -> None:
-    """A metered shop reaches the other site only through its contact."""
+def server_and_shops(world: World) -> None:
+    """All of the server's paths are on demand."""
     Machine(world, "first")
-    Machine(world, "a", router=Router(world, "symmetric"))
+    Machine(world, "a", "--metered", router=Router(world, "filtering"))
+    Machine(world, "b", "--metered", router=Router(world, "filtering"), host=20)
+
+
+def site_and_shop(world: World, kind: str = "filtering") -> None:
+    """If the site's router is symmetric, the metered shop reaches it only through its contact."""
+    Machine(world, "first")
+    Machine(world, "a", router=Router(world, kind))
     Machine(world, "b", "--metered", router=Router(world, "filtering"), host=20)
 
 
@@ -220,7 +227,9 @@ TOPOLOGIES = {
     "auto-neighbours": Topology("auto", neighbours, "lan"),
     "metered-sites": metered("auto", metered_sites, "direct", trial=trials.silence),
     "metered-symmetric": metered("wireguard", partial(metered_sites, kind="symmetric"), "relayed", trial=trials.silence),
-    "metered-flaky-peer": metered("auto", metered_and_symmetric, "relayed", trial=trials.flaky_peer),
+    "metered-flaky-peer": metered("auto", partial(site_and_shop, kind="symmetric"), "relayed", trial=trials.flaky_peer),
+    "metered-polled-peer": metered("auto", site_and_shop, "direct", trial=trials.polled_peer),
+    "metered-blocked": metered("auto", server_and_shops, "direct", trial=trials.blocked_beside_busy),
     "metered-failover": metered("auto", metered_sites, "direct", trial=trials.contact_off),
     "metered-narrowed": metered("auto", metered_sites, "direct", trial=trials.narrower_uplink),
     "metered-one-contact": metered("auto", one_contact, "direct", trial=trials.restart_under_calls),

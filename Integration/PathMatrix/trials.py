@@ -53,14 +53,14 @@ class Tap:
         return sum(MARKER in packet for packet in packets)
 
 
-def chatter(sender: Machine, address: str, seconds: float) -> None:
+def chatter(sender: Machine, address: str, seconds: float, pause: float = 0.005) -> None:
     """The container sends marked datagrams."""
     with sender.container.inside(lambda: socket.socket(type=socket.SOCK_DGRAM)) as mouth:
         end = time.monotonic() + seconds
         while time.monotonic() < end:
             with suppress(OSError):
                 mouth.sendto(MARKER, (address, 9))
-            time.sleep(0.005)
+            time.sleep(pause)
 
 
 def plug(machine: Machine, source: Router, target: Router) -> None:
@@ -395,6 +395,39 @@ def flaky_peer(world: World) -> None:
         done.set()
         outages.join()
     assert 0 < daily < 2e6, f"{shop.name} uses {daily} bytes a day"
+
+
+def polled_peer(world: World) -> None:
+    """The metered last machine sends a datagram every five minutes to a site that is off."""
+    *_, site, shop = world.machines
+    assert shop.router
+    site.power_off()
+    time.sleep(200)
+    costs = []
+    with shop.container.inside(lambda: socket.socket(type=socket.SOCK_DGRAM)) as mouth:
+        for _ in range(3):
+            mouth.sendto(MARKER, (site.container_address, 9))
+            costs.append(daily_bytes(shop.router, 300))
+    site.power_on()
+    assert sum(costs) / len(costs) < 3.6e6, f"{shop.name} uses {costs} bytes a day"
+
+
+def blocked_beside_busy(world: World) -> None:
+    """The last site's router drops WireGuard, while the other metered site keeps sending to the server."""
+    server, busy, blocked = world.machines
+    assert blocked.router
+    assert blocked.sends_to(server, b"x"), "the path does not work"
+    stream = threading.Thread(target=chatter, args=(busy, server.container_address, 90, 0.3))
+    stream.start()
+    try:
+        time.sleep(15)
+        blocked.router.drop("forward", WIREGUARD)
+        chatter(blocked, server.container_address, 50, pause=1)
+        assert not blocked.sends_to(server, b"x"), "the router drops nothing"
+        assert blocked.paths().get(server.name) == "none", f"{blocked.name} shows {blocked.paths()}"
+    finally:
+        blocked.router.mend()
+        stream.join()
 
 
 def contact_off(world: World) -> None:

@@ -10,8 +10,8 @@ package import LeaseLedger
 /// Each path's `PathPolicy` says how often that happens. None of this work is urgent, so budgets limit it too: the
 /// paths that change together are tested in turn.
 package struct Prober: Sendable {
-    /// A peer to whose subnet this node has a route, and that is live or has an active path. An idle path is no target.
-    /// Any change starts a new test.
+    /// A peer to whose subnet this node has a route, and that is live or has an active path that has passed. An idle
+    /// path is no target. Any change starts a new test.
     package struct Target: Hashable, Sendable {
         package var subnet: IPv4Block
         /// The destination of the probes.
@@ -306,13 +306,13 @@ package struct Prober: Sendable {
         schedule(node, at: now)
     }
 
-    /// Probes two other peers. Their answers show that this end of the tunnel works. Paths on demand are left out,
-    /// because the probes would keep them active.
+    /// Probes two other peers. Their answers show that this end of the tunnel works, so that their containers' packets
+    /// are not taken for filtered probes.
     private mutating func probeOtherPeers(besides node: NodeID, _ policy: (NodeID) -> PathPolicy, _ now: Instant) {
         guard probedOtherPeersAt.map({ now - $0 >= .seconds(1) }) ?? true else { return }
         probedOtherPeersAt = now
         let others = peers.filter { $0.key != node && !$0.value.isTesting && $0.value.outcome?.hasPassed == true }
-        for other in others.keys.filter({ !policy($0).isOnDemand }).sorted().shuffled(using: &random).prefix(2) {
+        for other in others.keys.filter({ policy($0).isProbedForOthers }).sorted().shuffled(using: &random).prefix(2) {
             // Sends a single probe outside any test, so that a miss does not cause probes of yet other peers.
             guard let endpoint = peers[other]?.target.endpoint else { continue }
             effects.append(.send(Probe(sender: nodeID, number: 0, limit: limit(to: other) ?? 0), to: endpoint))

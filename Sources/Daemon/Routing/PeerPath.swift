@@ -193,8 +193,10 @@ struct PeerPath {
 
     /// - Parameter uplink: the address at which peers see this node, if a router translates it.
     func probeTarget(in plan: NetworkPlan, uplink: AnyIPAddress? = nil) -> Prober.Target? {
-        // An active path stays a target while the peer is down. A test after each outage would keep it active.
-        guard isLive || isOnDemand, !isIdle, let subnet = probedSubnet, let route, plan.canProbe(route),
+        // An active path that has passed stays a target while the peer is down. A test after each outage would keep it
+        // active.
+        let outlastsOutage = isOnDemand && outcome?.hasPassed == true
+        guard isLive || outlastsOutage, !isIdle, let subnet = probedSubnet, let route, plan.canProbe(route),
             peer.claim?.claimClass != .tentative
         else { return nil }
         let endpoint = Endpoint(address: .v4(plan.probeAddress(in: subnet)), port: peer.endpoint.port)

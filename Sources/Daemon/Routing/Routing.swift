@@ -709,7 +709,9 @@ package struct Routing: Sendable {
 
     private mutating func feedProber(_ input: Prober.Input, _ moment: Moment) {
         guard !isStopping else { return }
-        let wanted = prober.handle(input, at: moment.now, roundTrip: moment.gossip.roundTrip, policy: traffic.policy)
+        let wanted = prober.handle(
+            input, at: moment.now, roundTrip: moment.gossip.roundTrip,
+            policy: { [traffic] in traffic.policy(for: $0, at: moment.now) })
         for effect in wanted {
             switch effect {
             case .readTargets: readTargets(moment)

@@ -67,6 +67,8 @@ package enum PathUse: Hashable, Sendable {
             // active.
             policy.testInterval = .seconds(600)
             policy.maxTestRetries = 2
+            // For the same reason. `TrafficWatch` makes an exception while data arrive anyway.
+            policy.isProbedForOthers = false
             policy.maxRelayBackoff = .seconds(60)
             policy.measurementLifetime = .seconds(6 * 3_600)
         case .idle:
@@ -127,6 +129,8 @@ package struct PathPolicy: Sendable {
     package var testJitter = 0.8...1.0
     /// Whether the peer's test postpones this node's own test.
     package var isTestedByOneEnd = false
+    /// Whether the peer is probed while another path's test fails, to show that this end of the tunnel works.
+    package var isProbedForOthers = true
     /// How many lost handshakes a test tolerates.
     package var lostHandshakes = 1
     /// How often a test without an answer is repeated before it waits for a whole interval. Nil if there is no limit.

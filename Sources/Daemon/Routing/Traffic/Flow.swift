@@ -54,9 +54,11 @@ struct Flow: Sendable {
 
     /// How soon the counters should be read again.
     func readInterval(at now: Instant) -> Duration {
-        let isStreaming = streamSince != nil && now - receivedAt < Self.maxStreamGap
-        return isStreaming ? Self.streamReadInterval : Self.readInterval
+        isReceiving(at: now) ? Self.streamReadInterval : Self.readInterval
     }
+
+    /// Whether data have arrived in the last few seconds.
+    func isReceiving(at now: Instant) -> Bool { streamSince != nil && now - receivedAt < Self.maxStreamGap }
 
     mutating func notePacket(at now: Instant) { receivedAt = now }
 

@@ -95,6 +95,13 @@ struct TrafficWatch: Sendable {
         return PathUse(peer.activity, isOnDemand: peer.isOnDemand).policy
     }
 
+    /// The same for the prober. A probe for another path's test does not prolong a path on which data arrive anyway.
+    func policy(for node: NodeID, at now: Instant) -> PathPolicy {
+        var policy = policy(for: node)
+        if peers[node]?.flow?.isReceiving(at: now) == true { policy.isProbedForOthers = true }
+        return policy
+    }
+
     /// Whether the counters show that no container has used the path lately. False unless the path may become quiet.
     func isUnused(_ node: NodeID, at now: Instant) -> Bool { peers[node]?.isUnused(now) == true }
 

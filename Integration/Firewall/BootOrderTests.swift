@@ -86,6 +86,33 @@ extension Integration {
             #expect(try await Mailbox.deliver(letters, to: boxes, awaiting: open) == open)
         }
 
+        @Test func `with allow rules, a virtual machine's packets for a peer do not leave for the router at boot`()
+            async throws
+        {
+            let lab = try Lab(nodes: 2)
+            let node = lab.nodes[0]
+            try node.setBridgeNetfilter(true)
+            let machine = try node.addNetwork(1)
+            try await lab.joinByToken(.vxlan, flags: ["--ip-masq"])
+            try await lab.enableRoster()
+            try node.leasectl.must("allow", "all", "all", "--remove", "--wait")
+            try await node.waitForRest()
+            let far = lab.nodes[1].pods[0]
+
+            try node.cutPower()
+            node.options.extra += ["--iface", "late0"]
+            try node.start()
+            try await waitUntil("feltd waits", node.log) { $0.contains("waiting for the network") }
+            try await machine.reaches(node.pods[0].address)
+
+            let router = try PacketTap(in: lab.fabric)
+            let control = "198.51.100.1"
+            try machine.shell("for to in \(far.address) \(control); do echo | socat - UDP-SENDTO:$to:9; done")
+            let targets = router.take().map(\.target)
+            #expect(targets.contains(control))
+            #expect(!targets.contains(far.address))
+        }
+
         @Test(arguments: [Backend.vxlan, .hostGateway, .auto])
         func `a flow that began before its bridge was trusted passes afterwards`(backend: Backend) async throws {
             let lab = try Lab(nodes: 2)

@@ -80,7 +80,8 @@ package struct AccessRules: Hashable, Sendable {
         let counting = counters?.chains(.denied) ?? []
         return TableContents(
             network: identity, counters: ["denied"] + ConnectionCounters.names(in: counting),
-            chains: [arriving, untunnelled(interfaces), answering] + routed(interfaces) + judging + counting
+            chains: [arriving, untunnelled(interfaces), answering] + routed(interfaces, atBoot: atBoot) + judging
+                + counting
                 + (atBoot ? [] : senders(interfaces)), family: "inet")
     }
 
@@ -153,7 +154,7 @@ package struct AccessRules: Hashable, Sendable {
     }
 
     /// Judges the packets that `untunnelled` could not tell from `BridgedPackets`.
-    private func routed(_ interfaces: Interfaces) -> [Chain] {
+    private func routed(_ interfaces: Interfaces, atBoot: Bool) -> [Chain] {
         guard interfaces.recognisesBridged else { return [] }
         var rules = ["ct direction reply accept", "ct status dnat accept"]
         rules += (guests?.callers ?? []).map { "\($0) accept" }
@@ -163,7 +164,9 @@ package struct AccessRules: Hashable, Sendable {
         }
         // `untunnelled` has checked these sources.
         rules += matching("saddr", ingress.ownPrefixes, "accept")
-        rules += ingress.networks.map { "\(isForeign("daddr", in: $0)) \(TrustedBridges.isNotInput) goto from_peer" }
+        // At boot there is no route to a peer, so even a trusted bridge's packets would leave for the router.
+        let untrusted = atBoot ? "" : " \(TrustedBridges.isNotInput)"
+        rules += ingress.networks.map { "\(isForeign("daddr", in: $0))\(untrusted) goto from_peer" }
         rules += betweenForeignSubnets.map { "\($0) \(Self.denial)" }
         let hook = "filter hook postrouting priority filter - 3"
         return [

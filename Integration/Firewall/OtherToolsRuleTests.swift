@@ -94,6 +94,35 @@ extension Integration {
             #expect(try pod.call(host).errors.contains("Connection refused"))
         }
 
+        @Test func `beside kube-proxy, Calico keeps its last place, and lets no pod past the owner's block`()
+            async throws
+        {
+            let lab = try Lab(nodes: 1)
+            let node = lab.nodes[0]
+            node.options.extra = ["--cni-conf", "\(node.folder)/net.d/10-felt.conflist", "--ip-masq"]
+            try await node.bringUp()
+            let (pod, host) = (try node.addPod(), Pod(namespace: try lab.addHost("host"), address: "192.168.50.200"))
+            let server = try host.answerCallers(log: "\(lab.folder)/calls")
+            defer { withExtendedLifetime(server) {} }
+            try node.namespace.shell(
+                """
+                iptables -N KUBE-SERVICES; iptables -I FORWARD -m conntrack --ctstate NEW -j KUBE-SERVICES
+                iptables -N KUBE-FORWARD; iptables -I FORWARD -j KUBE-FORWARD
+                iptables -A KUBE-FORWARD -m conntrack --ctstate INVALID -j DROP
+                iptables -N cali-FORWARD; iptables -A cali-FORWARD -j MARK --set-xmark 0x10000/0x10000
+                iptables -I FORWARD -m comment --comment cali:first -j cali-FORWARD
+                """)
+            try await node.waitForRest()
+            try node.namespace.shell(
+                "iptables -A FORWARD -m comment --comment cali:last -m mark --mark 0x10000/0x10000 -j ACCEPT")
+            try await node.waitForRest()
+            #expect(try node.namespace.shell("iptables -S FORWARD | tail -n 1").output.contains("cali:last"))
+            try await pod.namespace.expectAnswer([node.address], from: host.address, 7_000)
+
+            try node.namespace.shell("iptables -A FORWARD -d \(host.address) -j REJECT")
+            try await waitUntil("the block holds", pod.call(host).errors) { $0.contains("Connection refused") }
+        }
+
         @Test func `DOCKER-USER loads alone, whatever rules follow Docker's`() async throws {
             let lab = try await Lab.cluster(nodes: 2)
             let (node, pod, other) = (lab.nodes[0], try lab.nodes[0].addPod(), try lab.nodes[1].addPod())

@@ -142,7 +142,7 @@ struct OwnerRules {
             let conditions = (treatsAllAlike ? [] : packets.answers) + packets.wayOut + packets.lastingWayOut
             wanted.add(conditions, to: target, in: base, of: table, at: last...last)
         } else {
-            wanted.add(packets.lastingWayOut, in: base, of: table, at: rules.count...rules.count)
+            wanted.add(packets.lastingWayOut, in: base, of: table, at: toleratedEnd)
         }
     }
 
@@ -241,6 +241,12 @@ struct OwnerRules {
             return summary.isGenerated && !summary.hasOwnersRule && !authors.isDockers(rule)
         }
         return position...position + ahead.count
+    }
+
+    /// The end of the chain. Calico and kube-router also keep rules last, so Felt's may stay above those.
+    private var toleratedEnd: ClosedRange<Int> {
+        let behind = rules.reversed().prefix { authors.isGenerated($0) && authors.callee(of: $0) == nil && !$0.refuses }
+        return (rules.count - behind.count)...rules.count
     }
 
     // MARK: Felt's chains

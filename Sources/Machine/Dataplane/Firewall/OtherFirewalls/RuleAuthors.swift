@@ -115,6 +115,17 @@ struct RuleAuthors {
         return found
     }
 
+    /// Whether a program other than kube-proxy may accept a packet on one of these ways before a rule of the owner's
+    /// refuses it.
+    mutating func acceptsAboveRefusal(_ ways: [IPTables.Way], in chain: Substring) -> Bool {
+        func accepts(_ rule: IPTables.Rule) -> Bool {
+            reached(from: [rule]) { ways.contains(where: $0.mayMatch) && $0.target != "KUBE-FORWARD" }
+                .contains { $0.target == "ACCEPT" && isGenerated($0) }
+        }
+        let behind = self[chain].drop { !accepts($0) }.dropFirst()
+        return behind.contains { summary(of: $0).hasOwnersRefusal }
+    }
+
     /// The words of the rules that runtimes have generated.
     var generatedWords: Set<Substring> { Set(rules.values.joined().filter(isGenerated).flatMap(\.words)) }
 

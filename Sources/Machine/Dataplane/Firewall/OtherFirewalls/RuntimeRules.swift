@@ -110,6 +110,14 @@ package struct RuntimeRules: Hashable, Sendable {
 
     private func plain(_ names: [String]) -> [String] { names.filter { $0.plainInterfacePrefix == $0 } }
 
+    /// Whether the pods' way out stands behind kube-proxy's rules. It does not if that would let another program accept
+    /// a packet that the owner refuses.
+    private func yieldsToKubeProxy(from bridge: String, to exits: [String], _ tables: IPTables) -> Bool {
+        guard tables.others(in: "FORWARD").contains(where: { $0.target == "KUBE-SERVICES" }) else { return false }
+        var authors = RuleAuthors(of: "filter", tables)
+        return !authors.acceptsAboveRefusal(exits.map { IPTables.Way(input: bridge, output: $0) }, in: "FORWARD")
+    }
+
     /// The rules for containers' packets.
     /// - Parameter members: the members' own addresses. It is called only if the owner's rules make them matter.
     func forwarding(_ tables: IPTables, _ own: TrafficRules?, _ interfaces: Interfaces, members: () -> [AnyIPAddress])
@@ -162,13 +170,12 @@ package struct RuntimeRules: Hashable, Sendable {
         forwarded.ofOutsiders += early.ofOutsiders
         early.ofAnyone += routed
 
-        let hasKubeProxy = tables.others(in: "FORWARD").contains { $0.target == "KUBE-SERVICES" }
         for bridge in plain([bridge].compactMap(\.self) + unknownBridges(to: tables, interfaces)) {
             // To each other and to the outside, with the answers, and to and from published ports.
             forwarded.ofAnyone.append("-i \(bridge) -o \(bridge)")
             let toUnderlay = exits.filter { $0 == underlay }.map { "-i \(bridge) -o \($0)" }
             let toOthers = exits.filter { $0 != underlay }.map { "-i \(bridge) -o \($0)" }
-            if hasKubeProxy, bridge == self.bridge {
+            if bridge == self.bridge, yieldsToKubeProxy(from: bridge, to: exits, tables) {
                 // A call to a Service without endpoints takes this way, and kube-proxy must get to refuse it.
                 forwarded.lastingWayOut = toUnderlay + toOthers
                 forwarded.ofMembers = toUnderlay

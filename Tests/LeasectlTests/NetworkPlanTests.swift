@@ -68,6 +68,12 @@ import Testing
         #expect(connections(of: plan) == ["--ip6 fd00:7::2 felt web", "--ip 10.244.7.50 felt db"])
     }
 
+    @Test func `a high fixed IPv6 address does not change the order of the IPv4 addresses`() throws {
+        let facts = try facts(container("db", "ip=10.244.7.2"), container("web", "ip=10.244.7.3", "ip6=fd00:7::25"))
+        let plan = NetworkPlan(for: try network("FLANNEL_IPV6_SUBNET=fd00:7::1/64"), facts)
+        #expect(connections(of: plan) == ["felt db", "--ip6 fd00:7::25 felt web"])
+    }
+
     /// Only /etc/passwd exists, and /etc/../etc/passwd is another path to it.
     @Test(arguments: [
         ("dockerd --config-file=/snap/daemon.json", "/etc/passwd", "/snap/daemon.json"),
@@ -81,6 +87,12 @@ import Testing
     ) {
         let dockerd = DockerCommandLine(Array(command.replacing(" ", with: "\0").utf8))
         #expect(dockerd.daemonFile(recorded: recorded) == expected)
+    }
+
+    @Test func `with several daemons, the recorded file stands`() {
+        let dockerd = DockerCommandLine(Array("dockerd\0--config-file=/etc/ci.json".utf8), isOneOfSeveral: true)
+        #expect(dockerd.daemonFile(recorded: "/etc/passwd") == "/etc/passwd")
+        #expect(dockerd.daemonFile(recorded: "/missing") == "/etc/docker/daemon.json")
     }
 
     @Test func `a second run replaces the containers for which the network stays`() throws {

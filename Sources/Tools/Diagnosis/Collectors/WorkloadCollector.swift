@@ -44,7 +44,7 @@ struct WorkloadCollector {
         let subnets = [AnyIPBlock(own), kernel.ipv6?.subnet].compactMap(\.self)
         var closed = Set(subnets.flatMap { (try? IsolatedNetworks.read(in: $0).subnets) ?? [] })
         // A connection to its socket would make systemd start a Docker that is stopped.
-        if DockerEngine.process != nil {
+        if !DockerEngine.processes.isEmpty {
             do {
                 let (containers, networks) = try DockerEngine(limitSeconds: 3).inventory()
                 facts.dockerContainers = containers

@@ -8,10 +8,10 @@ package struct DockerEngine {
     private let socket: UnixSocketAddress
     private let limitSeconds: Int
 
-    /// The dockerd that runs in this network namespace.
-    package static var process: String? {
+    /// The IDs of the dockerd processes in this network namespace.
+    package static var processes: [String] {
         let network = Files.place(of: "/proc/thread-self/ns/net")
-        return Files.entries(of: "/proc").first { name in
+        return Files.entries(of: "/proc").filter { name in
             Int32(name) != nil && (try? Files.read("/proc/\(name)/comm")) == Array("dockerd\n".utf8)
                 && Files.place(of: "/proc/\(name)/ns/net") == network
         }

@@ -5,12 +5,19 @@ internal import POSIX
 /// The options of the running dockerd. It does not start if its file has one of them, too.
 struct DockerCommandLine {
     private let words: [Substring]
+    /// Whether another dockerd runs, which may be the one that the client reaches.
+    private let isOneOfSeveral: Bool
 
     /// Reads dockerd's arguments from /proc. They are empty if no dockerd runs in this network namespace.
-    init() { self.init(DockerEngine.process.flatMap { try? Files.read("/proc/\($0)/cmdline") } ?? []) }
+    init() {
+        let processes = DockerEngine.processes
+        let bytes = processes.first.flatMap { try? Files.read("/proc/\($0)/cmdline") }
+        self.init(bytes ?? [], isOneOfSeveral: processes.count > 1)
+    }
 
     /// - Parameter bytes: the words, each followed by a zero.
-    init(_ bytes: [UInt8]) {
+    init(_ bytes: [UInt8], isOneOfSeveral: Bool = false) {
+        self.isOneOfSeveral = isOneOfSeveral
         words = String(decoding: bytes, as: UTF8.self).split(separator: "\0").flatMap { word -> [Substring] in
             guard word.hasPrefix("-b") else { return word.split(separator: "=", maxSplits: 1) }
             return ["--bridge"] + word.dropFirst(2).split(separator: "=")
@@ -26,7 +33,7 @@ struct DockerCommandLine {
     /// - Parameter recorded: the file that the last run with --compose has edited. It counts only if dockerd does not
     ///   show which file it reads: the record may stem from a mistyped path, or from an earlier installation.
     func daemonFile(recorded: String) -> String {
-        let read = words.isEmpty ? nil : self["--config-file"] ?? ComposePool.usualDaemonFile
+        let read = words.isEmpty || isOneOfSeveral ? nil : self["--config-file"] ?? ComposePool.usualDaemonFile
         guard let read, read.hasPrefix("/") else {
             return Files.exists(recorded) ? recorded : ComposePool.usualDaemonFile
         }

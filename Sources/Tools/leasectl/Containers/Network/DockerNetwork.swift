@@ -43,8 +43,12 @@ struct DockerNetwork: ReplaceableNetwork {
     /// addresses are asked for. The other containers then get the lowest free ones, in their previous order.
     func connecting(_ containers: [AttachedContainer]) -> [NetworkStep] {
         let all = sorted(containers).filter { !$0.isBound }
-        let isFixed = { (container: AttachedContainer) in container.isFixed || container.ipv6Address != nil }
-        return (all.filter(isFixed) + all.filter { !isFixed($0) }).map { container in
+        func goesFirst(_ container: AttachedContainer) -> Bool {
+            // Docker assigns IPv6 addresses from ::2 on, so another container can take only a low one.
+            let hostPart = container.ipv6Address.map { UInt64(truncatingIfNeeded: $0.bits) } ?? .max
+            return container.isFixed || hostPart <= all.count + 1
+        }
+        return (all.filter(goesFirst) + all.filter { !goesFirst($0) }).map { container in
             let address = container.isFixed ? container.address(in: lease) : nil
             return connecting(container, options: address.map { ["--ip", "\($0)"] } ?? [])
         }

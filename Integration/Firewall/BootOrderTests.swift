@@ -86,7 +86,7 @@ extension Integration {
             #expect(try await Mailbox.deliver(letters, to: boxes, awaiting: open) == open)
         }
 
-        @Test func `with allow rules, a virtual machine's packets for a peer do not leave for the router at boot`()
+        @Test func `with allow rules, a virtual machine's packets for containers do not leave for the router at boot`()
             async throws
         {
             let lab = try Lab(nodes: 2)
@@ -97,19 +97,23 @@ extension Integration {
             try await lab.enableRoster()
             try node.leasectl.must("allow", "all", "all", "--remove", "--wait")
             try await node.waitForRest()
-            let far = lab.nodes[1].pods[0]
+            let (near, far) = (node.pods[0], lab.nodes[1].pods[0])
 
             try node.cutPower()
             node.options.extra += ["--iface", "late0"]
             try node.start()
             try await waitUntil("feltd waits", node.log) { $0.contains("waiting for the network") }
-            try await machine.reaches(node.pods[0].address)
+            try await machine.reaches(near.address)
+            // The containers' bridge may not have come up yet.
+            try node.namespace.ip("route del \(try node.subnetEnv().subnet)")
 
             let router = try PacketTap(in: lab.fabric)
             let control = "198.51.100.1"
-            try machine.shell("for to in \(far.address) \(control); do echo | socat - UDP-SENDTO:$to:9; done")
+            try machine.shell(
+                "for to in \(near.address) \(far.address) \(control); do echo | socat - UDP-SENDTO:$to:9; done")
             let targets = router.take().map(\.target)
             #expect(targets.contains(control))
+            #expect(!targets.contains(near.address))
             #expect(!targets.contains(far.address))
         }
 

@@ -164,9 +164,13 @@ package struct AccessRules: Hashable, Sendable {
         }
         // `untunnelled` has checked these sources.
         rules += matching("saddr", ingress.ownPrefixes, "accept")
-        // At boot there is no route to a peer, so even a trusted bridge's packets would leave for the router.
+        // At boot the routes to peers and to containers are missing, so even a trusted bridge's packets would leave for
+        // the router.
         let untrusted = atBoot ? "" : " \(TrustedBridges.isNotInput)"
         rules += ingress.networks.map { "\(isForeign("daddr", in: $0))\(untrusted) goto from_peer" }
+        for exit in atBoot ? interfaces.exits : [] {
+            rules += matching("daddr", ingress.ownPrefixes, "oifname \(exit.asInterface) \(Self.denial)")
+        }
         rules += betweenForeignSubnets.map { "\($0) \(Self.denial)" }
         let hook = "filter hook postrouting priority filter - 3"
         return [

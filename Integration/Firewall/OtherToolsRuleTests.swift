@@ -69,6 +69,9 @@ extension Integration {
                 iptables -I FORWARD -m conntrack --ctstate NEW -j KUBE-SERVICES; iptables -I FORWARD -j KUBE-FORWARD
                 iptables -A KUBE-FORWARD -m conntrack --ctstate INVALID -j DROP
                 iptables -A KUBE-SERVICES -d 10.96.0.9 -p tcp -j REJECT
+                iptables -N NETAVARK_FORWARD; iptables -I FORWARD -j NETAVARK_FORWARD
+                iptables -A NETAVARK_FORWARD -d 10.88.0.0/16 -m conntrack --ctstate RELATED,ESTABLISHED -j ACCEPT
+                iptables -A NETAVARK_FORWARD -s 10.88.0.0/16 -j ACCEPT; iptables -A FORWARD -d 198.51.100.7 -j REJECT
                 """
             try node.namespace.run("sh", "-euc", (hasDocker ? Self.docker(on: "docker0") : "") + "\n" + kubeProxy)
             try await node.waitForRest()

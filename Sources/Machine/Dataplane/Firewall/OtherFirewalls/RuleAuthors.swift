@@ -115,15 +115,20 @@ struct RuleAuthors {
         return found
     }
 
-    /// Whether a program other than kube-proxy may accept a packet on one of these ways before a rule of the owner's
-    /// refuses it.
-    mutating func acceptsAboveRefusal(_ ways: [IPTables.Way], in chain: Substring) -> Bool {
-        func accepts(_ rule: IPTables.Rule) -> Bool {
-            reached(from: [rule]) { ways.contains(where: $0.mayMatch) && $0.target != "KUBE-FORWARD" }
-                .contains { $0.target == "ACCEPT" && isGenerated($0) }
+    /// Whether a program other than kube-proxy may accept a new connection from this network on one of these ways,
+    /// before a rule of the owner's refuses it. A refusal that acts as the policy does not count.
+    mutating func acceptsAboveRefusal(from network: AnyIPBlock, on ways: [IPTables.Way]) -> Bool {
+        func mayMatch(_ rule: IPTables.Rule) -> Bool {
+            guard rule.target != "KUBE-FORWARD", rule.required("--ctstate") != "RELATED,ESTABLISHED" else {
+                return false
+            }
+            return ways.contains(where: rule.mayMatch) && rule.required(block: "-s")?.overlaps(network) != false
         }
-        let behind = self[chain].drop { !accepts($0) }.dropFirst()
-        return behind.contains { summary(of: $0).hasOwnersRefusal }
+        func accepts(_ rule: IPTables.Rule) -> Bool {
+            reached(from: [rule], where: mayMatch).contains { $0.target == "ACCEPT" && isGenerated($0) }
+        }
+        let behind = self["FORWARD"].drop { !accepts($0) }.dropFirst()
+        return behind.contains { !$0.actsAsPolicy && summary(of: $0).hasOwnersRefusal }
     }
 
     /// The words of the rules that runtimes have generated.

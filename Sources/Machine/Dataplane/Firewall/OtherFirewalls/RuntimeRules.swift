@@ -115,7 +115,7 @@ package struct RuntimeRules: Hashable, Sendable {
     private func yieldsToKubeProxy(from bridge: String, to exits: [String], _ tables: IPTables) -> Bool {
         guard tables.others(in: "FORWARD").contains(where: { $0.target == "KUBE-SERVICES" }) else { return false }
         var authors = RuleAuthors(of: "filter", tables)
-        return !authors.acceptsAboveRefusal(exits.map { IPTables.Way(input: bridge, output: $0) }, in: "FORWARD")
+        return !authors.acceptsAboveRefusal(from: network, on: exits.map { IPTables.Way(input: bridge, output: $0) })
     }
 
     /// The rules for containers' packets.

@@ -28,7 +28,10 @@ STAMPS = "; ".join(f"{condition} IP dscp set {number}" for number, condition in 
 IS_TUNNELLED = f'iifname {{ "{VXLAN}", "{WIREGUARD}" }}'
 OBSERVER = f"""table IP observer {{
     counter multicast {{ }}
-    chain arriving {{ type filter hook prerouting priority -111; {IS_TUNNELLED} IP daddr GROUPS counter name multicast; }}
+    chain arriving {{
+        type filter hook prerouting priority -111
+        ct direction reply accept; ct state related accept; {IS_TUNNELLED} IP daddr GROUPS counter name multicast
+    }}
     chain delivered {{ type filter hook input priority 2000000000; {STAMPS}; }}
     chain sent {{ type filter hook postrouting priority 2000000000; {STAMPS}; }}
     chain marked {{ type filter hook forward priority -150; tcp dport 22 meta mark set 0x4000; }}

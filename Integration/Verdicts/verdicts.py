@@ -39,7 +39,7 @@ class Outcome:
     flows: list[Flow]
     counters: dict[str, int]
     reloaded: set[str]
-    # The multicast packets that came out of a tunnel.
+    # The multicast packets that came out of a tunnel, except answers, which the filter accepts.
     multicast: int
 
 

@@ -80,7 +80,7 @@ extension Integration {
 
         private func startApplication(on docker: ContainerRuntime) throws -> ComposeProject {
             let settings = "\(docker.machine.node.folder)/nginx.conf"
-            let location = try DocumentationPage(topic: "guide/names").block(in: "nginx")
+            let location = try DocumentationPage(topic: "guide/names").block(in: "nginx").replacing("shop2", with: "n1")
             let temporary = ["client_body", "proxy", "fastcgi", "uwsgi", "scgi"].map { "\($0)_temp_path /tmp/\($0);" }
             try writeText(
                 """

@@ -30,6 +30,17 @@ recipe() { # label of a block
         "$top/Documentation/guide/compose.md"
 }
 
+start_blog() {
+    on 2 "cd /root; $(recipe back) 2>/dev/null"
+    on 1 "cd /root; $(recipe front) 2>/dev/null"
+}
+
+set_mtu() {
+    for machine in 1 2; do
+        on $machine "netplan set ethernets.eth0.mtu=$1; netplan generate 2>/dev/null; networkctl reload"
+    done
+}
+
 # Both images are busybox with a web server, and its own file is large enough to fill packets.
 blog_works() {
     on 1 'docker exec blog-web-1 busybox wget -T 3 -qO /dev/null http://blog-cache.shop2.felt.internal:8080/busybox' &&
@@ -75,11 +86,22 @@ done
 on 2 'docker run -d --network felt --name hello busybox >/dev/null'
 until_true on 1 'docker run --rm --network felt busybox busybox wget -qO /dev/null hello.felt.internal:8080/busybox'
 until_true on 1 'curl --silent --fail --output /dev/null hello.felt.internal:8080/busybox'
-on 2 "cd /root; $(recipe back) 2>/dev/null"
-on 1 "cd /root; $(recipe front) 2>/dev/null"
+start_blog
 expect_working "the README and the Compose recipe work with $backend"
 
-for machine in 1 2; do on $machine 'netplan set ethernets.eth0.mtu=1400; netplan generate 2>/dev/null; networkctl reload'; done
+set_mtu 1440
+for machine in 1 2; do until_true on $machine 'docker network inspect felt | grep "driver.mtu.: .13"'; done
+on 2 'leasectl move --force --wait >/dev/null'
+expect_working "the recipe's services follow a smaller MTU and another subnet without repair"
+
+# With `networks:`, this Compose starts a service with the network's ID, so that Docker cannot reconnect it.
+for machine in 1 2; do
+    sed -i 's/network_mode: felt/networks: [felt]/; $a networks: {felt: {external: true}}' "$work/$machine/root/compose.yaml"
+done
+start_blog
+expect_working "the services also work with networks:"
+
+set_mtu 1400
 for machine in 1 2; do until_true status_says $machine 'MTU is too large'; done
 until_true blog_works
 until_true on 1 'leasectl status --all'

@@ -183,7 +183,7 @@ FELT_ALERT_OPTIONS='--after 0'
 SETTINGS
     page=${page%/guide/*}/reference/alerts.md follow alert
     on 2 'systemctl stop feltd'
-    until_true nas 'docker compose exec -T alert grep "shop2: is stopped" /var/lib/leasectl-alert/inbox'
+    until_true nas 'docker compose exec -T alert grep "^Felt: shop2 is stopped" /var/lib/leasectl-alert/inbox'
     on 2 'systemctl start feltd'
     quietly nas 'docker compose rm --stop --force alert; mv before.env .env; docker compose up -d'
     expect_working "the service for alerts reports a stopped machine"

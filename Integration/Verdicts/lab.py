@@ -274,6 +274,8 @@ class Lab(Namespaces):
         for node in NODES[1:]:
             rules = f"policy drop; {IS_WIREGUARD} ip protocol udp accept"
             chains = [f"chain {hook} {{ type filter hook {hook} priority -500; {rules}; }}" for hook in HOOKS]
+            # An injected packet may look like WireGuard's, and would return from a random port.
+            chains.append("chain forwarded { type filter hook forward priority -500; policy drop; }")
             self.run("nft -f -", node, "table inet silence {\n" + "\n".join(chains) + "\n}")
         neighbours = " ".join(CLASSES[name] for name in CLASSES if name not in ("multicast", "loopback")).split()
         entries = [

@@ -72,6 +72,16 @@ def is_closed_for_incomplete_rule(case: Case) -> bool:
     return not expect(replace(case, firewalls=rest))[0] & STOPPED
 
 
+def is_barred(space: str, results: dict[Flow, str]) -> bool:
+    """Whether the owner's rules stop all of a container's calls to members, over TCP or over UDP."""
+    calls = [flow for flow in results if flow.kind is Kind.BETWEEN_MEMBERS and flow.family == 4]
+    for protocol in ("tcp", "udp"):
+        own = {results[flow] for flow in calls if flow.client.space == space and flow.protocol == protocol}
+        if own and own <= STOPPED:
+            return True
+    return False
+
+
 def expect_alarms(cases: list[Case], results: dict[Flow, str]) -> Alarms:
     """The results are those with feltd."""
     alarms = Alarms()

@@ -13,7 +13,7 @@ from typing import TypeVar
 import addresses as a
 import premises
 import runtimes
-from alarms import DROPS, NO_NAMES, REFUSES, expect_alarms, is_watched
+from alarms import DROPS, NO_NAMES, REFUSES, expect_alarms, is_barred, is_watched
 from calls import STOPPED, call_nobody, keep_listening, try_flows
 from cluster import Cluster, wait_for
 from differences import Case, Results, expect, expect_lookup, passes_without_felt
@@ -206,7 +206,7 @@ class Trial:
         codes, exit_status = self.cluster.peer.fleet_status("--strict")
         # These backends send such calls by the default route, where the owner's rules may really drop them.
         may_refuse = self.setup.backend in ("host-gw", "direct-routing") and self.setup.full_vpn
-        if exit_status == 0 or (may_refuse and codes == {REFUSES}):
+        if exit_status == 0 or ((may_refuse or is_barred("web", results)) and codes == {REFUSES}):
             return []
         seen = f"exit status {exit_status}, problems: {', '.join(sorted(codes)) or 'none'}"
         return [Failure("leasectl status --all --strict", NOT_COMPARED, seen, NOT_COMPARED, "the machine is healthy.")]

@@ -124,6 +124,10 @@ extension Integration {
         {
             let lab = try await Lab.cluster(nodes: 2)
             let node = lab.nodes[0]
+            // The kernel walks these in each repair. Without them, a fast machine never uses up its budget.
+            let ballast = (0..<200_000).map { "route add blackhole 100.\($0 >> 16).\($0 >> 8 & 255).\($0 & 255)\n" }
+            try writeText(ballast.joined(), to: "\(lab.folder)/ballast")
+            try node.namespace.run("ip", "-batch", "\(lab.folder)/ballast")
             let deletion = "route del \(try lab.nodes[1].subnetEnv().subnet)\n"
             let file = "\(lab.folder)/deletions"
             try writeText(String(repeating: deletion, count: 1_000), to: file)
@@ -131,6 +135,7 @@ extension Integration {
                 node.namespace.inside(["sh", "-c", "while :; do ip -force -batch \(file); done"]), log: "/dev/null")
             try await waitUntil("the log reports it", node.log) { $0.contains("another program keeps changing") }
             try fight.stop()
+            try node.namespace.ip("route flush type blackhole root 100.0.0.0/14")
             try await lab.waitConverged()
         }
 

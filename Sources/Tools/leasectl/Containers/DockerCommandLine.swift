@@ -5,7 +5,7 @@ internal import POSIX
 /// The options of the running dockerd. It does not start if its file has one of them, too.
 struct DockerCommandLine {
     private let words: [Substring]
-    /// Whether another dockerd runs, which may be the one that the client reaches.
+    /// Whether several dockerd processes run. Then these options may belong to a daemon that the client does not use.
     private let isOneOfSeveral: Bool
 
     /// Reads dockerd's arguments from /proc. They are empty if no dockerd runs in this network namespace.

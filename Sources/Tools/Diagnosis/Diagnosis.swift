@@ -214,9 +214,10 @@ extension Facts {
     /// Notes on anything that is weaker than planned on this machine, or stops some of its traffic, but is not a fault.
     package var weaknesses: [String] {
         let notes = daemon.status?.dataplane.notes ?? []
-        return notes.filter { $0.subject == .filter }.map { "the filter \($0.message)" }
-            + notes.filter { $0.subject == .publicIP }.map { "--public-ip: \($0.message)" }
-            + notes.filter { $0.subject == .iptables }.map(\.message)
+        let filter = notes.filter { $0.subject == .filter }.map { "the filter \($0.message)" }
+        let publicIP = notes.filter { $0.subject == .publicIP }.map { "--public-ip: \($0.message)" }
+        let iptables = notes.filter { $0.subject == .iptables }.map(\.message)
+        return filter + publicIP + iptables
             + [firewall.portList?.note(self), firewall.wayOut].compactMap(\.self) + MachineChecks.checksumNotes(self)
     }
 

@@ -35,8 +35,9 @@ struct DockerNetwork: ReplaceableNetwork {
         if lease.isMasqueraded { options.append("enable_ip_masquerade=false") }
         if usesNftables { options.append("gateway_mode_ipv4=nat-unprotected") }
         if usesNftables, !ipv6.isEmpty { options.append("gateway_mode_ipv6=nat-unprotected") }
-        return ["docker", "network", "create"] + common + reserved + ipv6
-            + ["--opt", "com.docker.network.driver.mtu=\(mtu)"] + options.flatMap { ["--opt", Self.optionPrefix + $0] }
+        var command = ["docker", "network", "create"] + common + reserved + ipv6
+        command += ["--opt", "com.docker.network.driver.mtu=\(mtu)"]
+        return command + options.flatMap { ["--opt", Self.optionPrefix + $0] }
     }
 
     /// Docker keeps an address that is asked for, and its container cannot start while another one has it. So only fixed

@@ -73,6 +73,13 @@ expect_refusal 'sudo apt-get install .*libmnl-dev.* rpm' later-swift "${as_user[
 mkdir "$work/clone/.build"
 expect_refusal 'belongs to another user' later-swift "${as_user[@]}" make release
 
+echo "== two targets that install packages take turns"
+script "$work/apt/dpkg-query" <<<'echo not-installed'
+script "$work/apt/apt-get" <<<"mkdir $work/apt/lock && sleep 0.5 && rmdir $work/apt/lock"
+PATH=$work/apt:$PATH "$work/clone/Make/install-packages.sh" first >/dev/null &
+PATH=$work/apt:$PATH "$work/clone/Make/install-packages.sh" second >/dev/null || fail "the second one met apt's lock"
+wait $! || fail "the first one met apt's lock"
+
 echo "== under sudo, make finds swiftly's toolchain, and the programs in /usr/sbin"
 home=$work/home
 # Like swiftly's proxy, this works only in its owner's home.

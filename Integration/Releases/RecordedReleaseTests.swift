@@ -23,6 +23,12 @@ extension Integration {
             #expect(run.succeeded, "\(run)")
         }
 
+        @Test(arguments: releases.filter { fileExists("\(folder)/\($0)/files") })
+        func `the settings, the import and the backup's roster of a release still apply`(release: String) throws {
+            let run = try check("files", of: release)
+            #expect(run.succeeded, "\(run)")
+        }
+
         @Test func `no command, flag, setting, JSON key, metric or route of a release is gone`() throws {
             let run = try check("interface", of: ".")
             #expect(run.succeeded, "\(run)")

@@ -96,8 +96,9 @@ import Testing
     }
 
     /// The record has shop2 as down, and the undelivered message about that.
-    @Test func `the state of an earlier release keeps its message and its open fault`() throws {
-        let recorded = Files.parent(of: Files.parent(of: #filePath)) + "/Recorded/efae8c87/alerts.json"
+    @Test(arguments: ["efae8c87", "3a6b6ca3"])
+    func `the state of an earlier release keeps its message and its open fault`(release: String) throws {
+        let recorded = Files.parent(of: Files.parent(of: #filePath)) + "/Recorded/\(release)/alerts.json"
         try Files.write(Files.read(recorded), to: "\(folder)/alerts.json")
         #expect(try watch().matches(of: /sent: Felt: shop2 .*?(answer|forgotten)/).map(\.1) == ["answer", "forgotten"])
     }

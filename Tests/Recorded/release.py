@@ -1,7 +1,7 @@
 #!/usr/bin/env python3
 """Records what a release stores and offers to other programs, or checks later programs against such a record.
 
-release.py record|check state|managed|guests|interface FOLDER-WITH-PROGRAMS Tests/Recorded/COMMIT
+release.py record|check state|managed|guests|files|interface FOLDER-WITH-PROGRAMS Tests/Recorded/COMMIT
 
 A record is made once, with the programs of the release, and never changed. Its keys protect nothing.
 
@@ -16,6 +16,7 @@ import sys
 import tempfile
 from pathlib import Path
 
+import release_files
 import release_guests
 import release_interface
 import release_managed
@@ -29,6 +30,8 @@ ACTIONS = {
     ("check", "managed"): lambda lab, folder: release_managed.check(lab, folder / "managed"),
     ("record", "guests"): lambda lab, folder: release_guests.record(lab, folder / "guests"),
     ("check", "guests"): lambda lab, folder: release_guests.check(lab, folder / "guests"),
+    ("record", "files"): release_files.record,
+    ("check", "files"): release_files.check,
     ("record", "interface"): release_interface.record,
     ("check", "interface"): release_interface.check,
 }

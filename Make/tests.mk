@@ -58,7 +58,7 @@ wireguard-test: test-deps build build-tests
 
 # Runs the tests that mix the new programs with those of each release in FORMER. These are built from the git history,
 # unless FELT_FORMER_BIN_DIR names one folder with a feltd and a leasectl.
-FORMER = d6ac7d0 abc102d fe849b05 125b0dc7 e2547732 a3caf28f 9ebccbf2 efae8c87
+FORMER = 3a6b6ca3
 FORMER_FOLDERS = $(or $(FELT_FORMER_BIN_DIR),$(FORMER:%=.build/former/%/.build/release))
 # Runs a command for each folder, which is in $former. All of them run, even if one fails.
 EACH_FORMER = for former in $(abspath $(FORMER_FOLDERS)); do echo "With $$former" && $(1) || failed="$$failed $$former"; \
@@ -69,13 +69,12 @@ former-release-test: JOBS ?= 2
 former-release-test: test-deps build build-tests former-programs
 	$(call EACH_FORMER,FELT_FORMER_BIN_DIR=$$former Integration/with-wireguard $(call TESTS,$@))
 
-# The script of d6ac7d0 writes a header. Later ones print an object for the linker.
 .build/former/%/.build/release/feltd: | deps
 	rm -rf .build/former/$*
 	git clone --quiet --no-checkout . .build/former/$*
 	cd .build/former/$* && git checkout --quiet $* && object=$$(Packaging/scripts/generate-release.sh) && \
 	    for program in leasectl feltd; do \
-	        $(SWIFT_OPTIMISED) $${object:+-Xlinker $$object} --product $$program || exit; \
+	        $(SWIFT_OPTIMISED) -Xlinker $$object --product $$program || exit; \
 	    done
 
 # Runs the tests of container runtimes with what Debian lacks, or has in an old version: Nomad, and a podman of

@@ -5,6 +5,6 @@
 
 extern const char felt_linked_release[] __attribute__((weak));
 
-static inline const char *felt_release(void) { return felt_linked_release ? felt_linked_release : "0.5.1-dev"; }
+static inline const char *felt_release(void) { return felt_linked_release ? felt_linked_release : "0.6.0-dev"; }
 
 #endif

@@ -6,21 +6,49 @@ internal import Paths
 /// The encoding of messages, as fields: type 1 · length 2 · payload. A later release can add types, and append to
 /// payloads that do not end with a list.
 extension GossipMessage {
+    /// The numbers are sent, so they never change. 52, 64, 65 and the code 3 of a question are retired: never reuse
+    /// them, even once their cases are gone.
     private enum Kind: UInt8 {
         case ping = 1
-        case acknowledgement, indirectPing, negativeAcknowledgement, liveness, record, revocation, joinRequest, welcome
-        case buckets, summary, summarised, want, claimAcknowledged, view, stale, absenceQuestion, absenceReport
+        case acknowledgement = 2
+        case indirectPing = 3
+        case negativeAcknowledgement = 4
+        case liveness = 5
+        case record = 6
+        case revocation = 7
+        case joinRequest = 8
+        case welcome = 9
+        case buckets = 10
+        case summary = 11
+        case summarised = 12
+        case want = 13
+        case claimAcknowledged = 14
+        case view = 15
+        case stale = 16
+        case absenceQuestion = 17
+        case absenceReport = 18
         case keyRing = 32
-        case announcement
+        case announcement = 33
         case command = 48
-        case commandOutcome, question, answer, path, status, keptStatus
+        case commandOutcome = 49
+        case question = 50
+        case answer = 51
+        case path = 52
+        case status = 53
+        case keptStatus = 54
         case pathChallenge = 64
-        case pathResponse, pathProbe, pathProof, forward, twinChallenge, twinProof
+        case pathResponse = 65
+        case pathProbe = 66
+        case pathProof = 67
+        case forward = 68
+        case twinChallenge = 69
+        case twinProof = 70
         case document = 96
         case door = 112
-        case signedCommand, knockReport
+        case signedCommand = 113
+        case knockReport = 114
         case roll = 128
-        case inquiry
+        case inquiry = 129
         case restOffer = 144
     }
 

@@ -31,10 +31,28 @@ extension NodeRecord {
     /// The largest valid sequence number or epoch. No node can reach it.
     package static let maxCounter: UInt64 = 1 << 48
 
+    /// The numbers are stored and sent, so they never change. 12 is retired: never reuse it, even without its case.
     private enum Tag: UInt8 {
         case name = 1
-        case software, role, fingerprint, endpoint, publicIP, tunnel, claim, next, pin, security, relay, behindNAT
-        case paths, ipv6, linkLocal, link, publicName, metered, guestMark
+        case software = 2
+        case role = 3
+        case fingerprint = 4
+        case endpoint = 5
+        case publicIP = 6
+        case tunnel = 7
+        case claim = 8
+        case next = 9
+        case pin = 10
+        case security = 11
+        case relay = 12
+        case behindNAT = 13
+        case paths = 14
+        case ipv6 = 15
+        case linkLocal = 16
+        case link = 17
+        case publicName = 18
+        case metered = 19
+        case guestMark = 20
         case instance = 23
         case access = 24
     }

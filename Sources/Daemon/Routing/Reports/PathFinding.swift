@@ -5,20 +5,38 @@ internal import LeaseLedger
 /// A diagnosis: whether containers' packets reach a peer, and if not, why. It is sent without text to the operator's
 /// machine, where `PathWords` describes it.
 struct PathFinding: Hashable, Sendable {
-    /// The path's state. The raw values are sent in a `StatusReport`.
+    /// The path's state. The raw values are sent in a `StatusReport`, so they never change. 17 is retired: never reuse
+    /// it, even once its case is gone.
     enum State: UInt8, CaseIterable, Sendable {
         /// A later version has reported a state that this version does not know.
         case unknown = 0
-        case lan, direct, relayed, idle
+        case lan = 1
+        case direct = 2
+        case relayed = 3
+        case idle = 4
 
         // Unproven.
         case testing = 16
-        case oldRelease, filtered, noOwnAddress, noAddress
+        case oldRelease = 17
+        case filtered = 18
+        case noOwnAddress = 19
+        case noAddress = 20
 
         // Missing.
         case down = 32
-        case skipped, unprovenLink, cannotEncrypt, noCommonFamily, notEncrypted, notOnLink
-        case noRoute, nat, noRelay, noPath, diverted, blocked, noContact
+        case skipped = 33
+        case unprovenLink = 34
+        case cannotEncrypt = 35
+        case noCommonFamily = 36
+        case notEncrypted = 37
+        case notOnLink = 38
+        case noRoute = 39
+        case nat = 40
+        case noRelay = 41
+        case noPath = 42
+        case diverted = 43
+        case blocked = 44
+        case noContact = 45
 
         var kind: PathInfo.Kind {
             switch self {

@@ -31,9 +31,14 @@ package struct StatusReport: Hashable, Sendable {
     static let maxProblems = 16
     private static let lastLegacyProblemNumber: UInt16 = 16
 
+    /// The numbers are sent, so they never change. 2 is retired: never reuse it, even once its case is gone.
     private enum Tag: UInt8 {
         case state = 1
-        case releasedProblems, counts, omitted, paths, problems
+        case releasedProblems = 2
+        case counts = 3
+        case omitted = 4
+        case paths = 5
+        case problems = 6
     }
 
     /// - Parameter findings: the paths to all peers.

@@ -48,9 +48,6 @@ class Judge:
     def sleep(self, seconds: int) -> None:
         """Calls are placed before the silence and answered after it, so the cluster must have settled."""
         calls = [call for call, verdict in self.calls().items() if verdict is Verdict.PASSES and call.port == PORTS[0]]
-        # The former release gives its clients no keepalive.
-        forgotten = [laptop for name, laptop in self.lab.laptops.items() if self.model.machines[name].is_former]
-        calls = [call for call in calls if call.caller not in forgotten]
         with ThreadPoolExecutor(1) as pool:
             waiting = pool.submit(outcomes, calls, self.timeout, self.is_lossy, seconds + 5)
             self.lab.step_sleep(str(seconds))
@@ -127,9 +124,7 @@ class Judge:
             ):
                 verdict = Verdict.OPEN
             is_named = verdict is Verdict.PASSES and self.model.talk(caller, callee) and ":" not in address
-            # The former release may get names across a metered uplink ten minutes late.
-            may_lack_names = is_laptop or caller.is_former and caller.is_metered
-            has_name = is_named and label != "other" and not may_lack_names
+            has_name = is_named and label != "other" and not is_laptop
             name = f"{label}.{callee.name}.felt.internal" if has_name else ""
             if space is not receiver and not (is_laptop and ":" in address):
                 description = f"{who} to {label}.{callee.name}, {address} port {port}"
@@ -180,7 +175,7 @@ class Judge:
     # Reports
 
     def judge_reports(self) -> Failure | None:
-        askers = [one for one in self.model.members if one.is_running and not one.is_former and not one.missed]
+        askers = [one for one in self.model.members if one.is_running and not one.missed]
         failures = itertools.chain(map(self.judge_status, askers), map(self.judge_doctor, askers))
         return next(filter(None, failures), None)
 
@@ -197,7 +192,7 @@ class Judge:
                 continue
             if self.model.is_cut_off(one, asker) and row.get("liveness") in ("alive", None):
                 return Failure("silent", f"{asker.name} does not miss {one.name}: {row}")
-            has_fault = one.has_vpn or one.is_device_off and not one.is_former
+            has_fault = one.has_vpn or one.is_device_off
             if has_fault and is_current and self.model.is_whole and not row.get("problems"):
                 return Failure("silent", f"{asker.name} shows no problem of {one.name}: {row}")
             if one.has_vpn and is_current and self.model.is_whole and not ended.returncode:
@@ -206,9 +201,9 @@ class Judge:
                 return Failure("silent", f"{asker.name} does not show that {one.name} lacks --public-ip: {row}")
             if self.names_public_ip(row) and self.model.sites[one.site].kind in ("filtering", "symmetric"):
                 return Failure("alarm", f"{asker.name} advises --public-ip for {one.name}, behind NAT: {row}")
-            if self.model.is_healthy and row.get("liveness") != "alive" and not self.has_rough_former():
+            if self.model.is_healthy and row.get("liveness") != "alive":
                 return Failure("alarm", f"{asker.name} misses {one.name}: {row}")
-        if self.model.is_healthy and ended.returncode and is_current and not self.has_rough_former():
+        if self.model.is_healthy and ended.returncode and is_current:
             shown = "\n".join(f"  {row}" for row in rows.values() if row.get("problems") or not row["answered"])
             return Failure("alarm", f"all works, but `status --all` fails on {asker.name}:\n{shown}")
         return None
@@ -216,9 +211,6 @@ class Judge:
     @staticmethod
     def names_public_ip(row: dict[str, object]) -> bool:
         return "public-ip-missing" in json.dumps(row.get("problems"))
-
-    def has_rough_former(self) -> bool:
-        return self.model.is_mixed_and_slow or any(map(self.model.is_rough_for_former, self.model.members))
 
     def judge_doctor(self, one: Member) -> Failure | None:
         """Only doctor finds a rule that drops forwarded packets."""

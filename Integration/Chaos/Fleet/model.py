@@ -204,24 +204,6 @@ class Model:
     def is_blocked(one: Member) -> bool:
         return one.firewall == "closed" or one.has_vpn
 
-    def is_rough_for_former(self, one: Member) -> bool:
-        """The upgrade notes list what the former release gets wrong on such links."""
-        site = self.sites[one.site]
-        is_troubled = any(one.site in pair for pair in self.providers)
-        return one.is_former and (is_troubled or site.round_trip > 100 or one.is_metered and site.mtu < 1500)
-
-    def may_keep_wrong_mtu(self, pair: tuple[Member, Member]) -> bool:
-        """The former release does not adapt a metered path to a relay, whichever end is narrow."""
-        sites = {one.site for one in pair}
-        is_narrow = len(sites) > 1 and any(self.sites[site].mtu < 1500 for site in sites)
-        return is_narrow and any(one.is_former and one.is_metered for one in pair)
-
-    @property
-    def is_mixed_and_slow(self) -> bool:
-        """A slow site is suspected again and again until all machines are upgraded."""
-        is_slow = any(self.sites[one.site].round_trip > 100 for one in self.members)
-        return is_slow and any(one.is_former for one in self.members)
-
     def verdict(self, caller: Member, callee: Member, port: int, labels: tuple[str, ...]) -> Verdict:
         # Neither may have heard of the other's removal, and no member lies on their path.
         if {caller.name, callee.name} <= self.policy.removed and caller is not callee:
@@ -235,20 +217,17 @@ class Model:
         return Verdict.PASSES if len(policies) == 1 and self.has_path(caller, callee) else Verdict.OPEN
 
     def has_path(self, caller: Member, callee: Member) -> bool:
-        pair = (caller, callee)
-        if any(self.is_blocked(one) or self.is_rough_for_former(one) for one in pair):
-            return False
-        if any(one.name in self.policy.removed for one in pair) or self.may_keep_wrong_mtu(pair):
+        if any(self.is_blocked(one) or one.name in self.policy.removed for one in (caller, callee)):
             return False
         return self.talk(caller, callee) or self.keep_routes(caller, callee)
 
     def must_flow(self, caller: Member, callee: Member, port: int = STREAM_PORT) -> bool:
-        """Whether the table of interruptions holds for the pair. It does not describe the former release."""
-        if any(not one.has_joined or one.may_move or one.is_former for one in (caller, callee)):
+        """Whether the table of interruptions holds for the pair."""
+        if any(not one.has_joined or one.may_move for one in (caller, callee)):
             return False
         policies = [self.policy, *caller.missed, *callee.missed]
         is_allowed = all(policy.allows(caller.name, callee.name, port) for policy in policies)
-        return is_allowed and self.has_path(caller, callee) and not self.is_mixed_and_slow
+        return is_allowed and self.has_path(caller, callee)
 
     def has_way_out(self, one: Member) -> bool:
         """doctor's cure for a closed firewall opens only the cluster's network."""
@@ -277,7 +256,7 @@ class Model:
             return None
         if any(self.is_too_slow(one, other) for one in self.members for other in self.members):
             return None
-        if any(one.is_former or one.name in self.policy.removed for one in self.machines.values() if one.has_joined):
+        if any(one.name in self.policy.removed for one in self.machines.values() if one.has_joined):
             return None
         # A metered machine's budget does not hold back the records with which all machines renew their leases.
         budgets = [3e6 if one.is_metered else 15e6 for one in self.members if one.site == name and one.has_power]
@@ -301,10 +280,9 @@ class Model:
     @property
     def time_to_settle(self) -> float:
         """An unused path may be tested and measured only at its next use, so a silence does not count
-        (guide/backends.md, internals/paths.md). The former release may leave a slow path at any time."""
+        (guide/backends.md, internals/paths.md)."""
         measuring = 300 if any(one.is_metered for one in self.members) else 60
-        may_narrow = self.has_narrowed or self.is_mixed_and_slow
-        return max(self.settling, measuring if may_narrow else 0, 30 if self.has_hidden_fault else 0)
+        return max(self.settling, measuring if self.has_narrowed else 0, 30 if self.has_hidden_fault else 0)
 
     def change_policy(self, policy: Policy) -> None:
         for one in self.members:

@@ -150,35 +150,34 @@ class Rules(Model):
 
     def step_firewall(self, name: str, kind: str) -> bool:
         one = self.machines[name]
-        # The former release stands above the owner's rules.
-        if not self.runs(name) or one.is_former or one.firewall:
+        if not self.runs(name) or one.firewall:
             return False
         one.firewall = kind
         return True
 
     def step_vpn(self, name: str) -> bool:
-        if not self.runs(name) or self.machines[name].has_vpn or self.machines[name].is_former:
+        if not self.runs(name) or self.machines[name].has_vpn:
             return False
         self.machines[name].has_vpn = True
         return True
 
     def step_mtu(self, name: str, mtu: str) -> bool:
-        """Of the machine's interface. The former release tells nobody. The ends of a path must find a relay's MTU."""
+        """Of the machine's interface. The ends of a path must find a relay's MTU."""
         one = self.machines[name]
-        if not self.runs(name) or one.is_former:
+        if not self.runs(name):
             return False
         one.is_narrow_relay = int(mtu) < 1500 and self.is_public(one)
         return True
 
     def step_arp_ignore(self, name: str) -> bool:
-        return self.runs(name) and not self.machines[name].is_former
+        return self.runs(name)
 
     def step_cure(self, name: str) -> bool:
         one = self.machines[name]
         if not self.is_ready or not self.runs(name) or not self.is_blocked(one):
             return False
         # doctor needs a peer that works.
-        if all(self.is_blocked(other) or other.is_former for other in self.members):
+        if all(map(self.is_blocked, self.members)):
             return False
         one.has_vpn = False
         one.firewall = "cured" if one.firewall == "closed" else one.firewall
@@ -208,8 +207,7 @@ class Rules(Model):
         return self.sites[site].kind != "public"
 
     def step_reboot_router(self, site: str, seconds: str) -> bool:
-        """The former release takes minutes to return from it."""
-        return not any(one.is_former for one in self.machines.values()) and not self.sites[site].is_reachable
+        return not self.sites[site].is_reachable
 
     def step_renumber(self, site: str) -> bool:
         """A device would have to be added again, and a token would name the former addresses."""
@@ -250,8 +248,6 @@ class Rules(Model):
         known = set().union(*(self.policy.names(one.name) for one in self.members))
         _, host = hosts((source, target, service))
         if not self.has_admin or not {source, host} <= known or source == host and source in self.machines:
-            return False
-        if host != target and any(one.is_former for one in self.machines.values()):
             return False
         if any(rule[:2] == (source, target) for rule in self.policy.rules):
             return False

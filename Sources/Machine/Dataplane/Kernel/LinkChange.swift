@@ -38,17 +38,20 @@ package enum LinkChange: Hashable, Sendable {
         return [.port(link.index, hasCarrier: link.hasCarrier, on: master)]
     }
 
-    /// The link's present state. A link that cannot be read counts as lost.
-    package static func read(_ underlay: Underlay) -> [LinkChange] {
+    /// The link's current state. Empty if it cannot be read: that says nothing about the link.
+    package static func read(_ underlay: Underlay) -> [LinkChange] { (try? state(of: underlay)) ?? [] }
+
+    private static func state(of underlay: Underlay) throws(NetlinkError) -> [LinkChange] {
         let index = underlay.interfaceIndex
-        var socket = try? NetlinkSocket()
-        guard let link = try? socket?.link(index: index), link.isUp, link.hasCarrier,
-            let entries = try? socket?.neighbours(of: index, family: underlay.address.family, where: { _ in true })
-        else { return [.carrierLost(on: index)] }
+        var socket = try NetlinkSocket()
+        guard let link = try socket.link(index: index), link.isUp, link.hasCarrier else {
+            return [.carrierLost(on: index)]
+        }
+        let entries = try socket.neighbours(of: index, family: underlay.address.family, where: { _ in true })
         var table: [AnyIPAddress: MACAddress] = [:]
         for entry in entries { table[entry.address] = entry.mac }
-        let ports = link.kind == "bridge" ? (try? socket?.links())?.filter { $0.master == index } : nil
-        return [.table(link.mac?.isUnicast == true ? table : nil, on: index)] + (ports ?? []).flatMap(port)
+        let ports = link.kind == "bridge" ? try socket.links().filter { $0.master == index } : []
+        return [.table(link.mac?.isUnicast == true ? table : nil, on: index)] + ports.flatMap(port)
     }
 
     /// Makes the kernel resolve these addresses anew.

@@ -114,7 +114,7 @@ extension Interfaces {
             if isUplink || !isInside, !link.hasARP { pointToPointExits.append(link.name) }
             if isBridge, !isUplink {
                 let foreign = inFamily.map(\.block).filter { block in !networks.contains { $0.overlaps(block) } }
-                if plan.filter?.ingress.isFenced == true { otherBridgeNetworks += foreign }
+                if plan.filter?.ingress.isAutomatic == true { otherBridgeNetworks += foreign }
                 flannelSubnets += foreign.filter { $0.family == .v4 && tunnelAddresses.contains($0.base) }
             }
             if isUplink || !isInside { exits.append(link.name) }

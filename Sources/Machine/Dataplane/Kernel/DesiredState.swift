@@ -70,8 +70,9 @@ package struct DesiredState: Hashable, Sendable {
 
     /// Returns the routes that keep packets for a peer without a route from following the default route in cleartext:
     /// IPv4 with auto or --require-encryption, and IPv6 always. IPv6 is refused, so that programs turn to IPv4 at once.
+    /// With only --backend wireguard, the firewall alone does this: an old Docker refuses a pool that a route covers.
     static func fences(_ configuration: DataplaneConfiguration) -> [Route] {
-        let fencesIPv4 = configuration.isFenced || configuration.requiresEncryption
+        let fencesIPv4 = configuration.isAutomatic || configuration.requiresEncryption
         return configuration.networks.filter { $0.family == .v6 || fencesIPv4 }.map {
             refusal(of: $0, $0.family == .v6 ? Route.unreachable : Route.blackhole)
         }

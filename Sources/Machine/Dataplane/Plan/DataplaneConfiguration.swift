@@ -100,7 +100,7 @@ package struct DataplaneConfiguration: Hashable, Sendable {
     package var lacksCommonDevice: Bool { settings.backend.lacksDevice }
 
     /// Whether a peer without a route may be one to which packets must be encrypted.
-    var isFenced: Bool { isAutomatic }
+    var isFenced: Bool { isAutomatic || requiresEncryption || wireGuard != nil }
 
     /// Whether both nodes encrypt whatever leaves their link.
     func encryptsBeyondLink(to peer: NodeRecord) -> Bool {

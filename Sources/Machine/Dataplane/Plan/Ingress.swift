@@ -20,8 +20,10 @@ package struct Ingress: Hashable, Sendable {
     package let ownPrefixes: [AnyIPBlock]
     package let tunnels: [TunnelTraits]
     package let refusesCleartext: Bool
-    /// Whether packets for the network must not follow the default route, although some peers get cleartext.
+    /// Whether packets for the network must not follow the default route, even if some peers get cleartext.
     let isFenced: Bool
+    /// Whether the path to a peer can change between interfaces, as with --backend auto.
+    let isAutomatic: Bool
     /// The machines that may send to this node, sorted by nodeID.
     package internal(set) var members: [Member]
     /// The members whose cleartext is not accepted, although an earlier instance may have admitted it.
@@ -33,6 +35,7 @@ package struct Ingress: Hashable, Sendable {
         tunnels = configuration.tunnels
         refusesCleartext = configuration.requiresEncryption
         isFenced = configuration.isFenced
+        isAutomatic = configuration.isAutomatic
         self.members = members
     }
 

@@ -13,7 +13,7 @@ package struct PacketFilter: Hashable, Sendable {
         case misdirected
         /// A packet for the cluster's network, from outside it.
         case outsiders
-        /// Unencrypted, with --require-encryption; or with auto, and on its way to a machine that is no neighbour.
+        /// Unencrypted, although encryption is required or the packet is on its way to a host that is no member.
         case cleartext
         /// A packet between other networks, on a machine that is no router.
         case transit
@@ -185,7 +185,7 @@ package struct PacketFilter: Hashable, Sendable {
             return "iifname \(device.asInterface) \(admitsOnlyMembers ? "goto \(chain)" : "accept")"
         }
         all.append("\(ip) daddr \(network) goto untunnelled")
-        all += (ingress.refusesCleartext || ingress.isFenced ? [network] : own).map {
+        all += (ingress.isFenced ? [network] : own).map {
             "\(ip) saddr \($0.quickMatch()) goto untunnelled"
         }
 
@@ -261,7 +261,7 @@ package struct PacketFilter: Hashable, Sendable {
             rules.append("oifname \(name) \(ip) daddr \(overlap.lan) accept")
             rules.append("iifname \(name) \(ip) saddr \(overlap.lan) \(ip) daddr != \(network) accept")
         }
-        let sides = ingress.refusesCleartext || ingress.isFenced ? ["daddr", "saddr"] : ["daddr"]
+        let sides = ingress.isFenced ? ["daddr", "saddr"] : ["daddr"]
         for name in interfaces.lateUplinks + interfaces.stackedExits {
             rules += sides.map { "iifname \(name.asInterface) \(ip) \($0) \(network) goto outside" }
         }
@@ -298,7 +298,7 @@ package struct PacketFilter: Hashable, Sendable {
         return rules + [refusal(.outsiders)]
     }
 
-    /// The rules for the packets that may leave unencrypted with auto. The usual packets come first.
+    /// The rules for the packets that may leave unencrypted. The usual packets come first.
     private var plainExits: [String] {
         var rules = own.map { "\(ip) daddr \($0.quickMatch()) accept" }
         if ingress.acceptsPlainRoutes {

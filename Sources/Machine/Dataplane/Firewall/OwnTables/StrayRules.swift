@@ -18,7 +18,7 @@ struct StrayRules {
 
     /// IPv6 and auto have a route that refuses the whole network.
     private var outgoing: [Chain] {
-        guard network.family == .v4, !ingress.isFenced, let ownSubnet else { return [] }
+        guard network.family == .v4, !ingress.isAutomatic, let ownSubnet else { return [] }
         let drops = interfaces.exits.map { name in
             // The LAN may overlap the subnet, and a bridged packet has no gateway.
             let viaGateway = interfaces.pointToPointExits.contains(name) ? "" : " rt ip nexthop != \(ownSubnet)"

@@ -134,7 +134,7 @@ package struct TrafficRules: Hashable, Sendable {
     /// Masquerading takes the address of the outgoing interface, and ends a connection whose interface changes. With
     /// auto, the connections that would be masqueraded get the tunnels' address instead, which holds on every path.
     private var steadySource: [Chain] {
-        guard let filter, filter.ingress.isFenced, let ownSubnet else { return [] }
+        guard let filter, filter.ingress.isAutomatic, let ownSubnet else { return [] }
         let sources = masqueradesAllNetworks ? ["!= \(network)"] : masqueradedNetworks.map(\.description)
         guard !sources.isEmpty else { return [] }
         let noPeers = [ownSubnet] + filter.allowed.filter { network.contains($0) }

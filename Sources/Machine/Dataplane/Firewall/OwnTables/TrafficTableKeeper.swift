@@ -241,9 +241,7 @@ extension TrafficRules {
 
     /// The rules that hold back cleartext. Nil if none has to be. Their sets are empty, so they need no pairs.
     fileprivate var contentsAtBoot: TableContents? {
-        guard var filter = unpaired.filter, filter.ingress.refusesCleartext || filter.ingress.isFenced else {
-            return nil
-        }
+        guard var filter = unpaired.filter, filter.ingress.isFenced else { return nil }
         filter.clampsSegments = false
         filter.callers = []
         let interfaces = Interfaces(

@@ -27,6 +27,12 @@ package struct GossipConfiguration: Sendable {
     package var offer: SettingsOffer
     /// Returns one line for each of the given settings that contradicts the operator's choice.
     package var differences: @Sendable (NetworkSettings) -> [String]
+    /// Returns why this machine cannot use the settings. Nil if it can.
+    package var objection: @Sendable (NetworkSettings, _ isCreating: Bool) -> String? = { _, _ in nil }
+    /// Whether the kernel has WireGuard. Then a cluster that this node creates is encrypted, unless a backend is named.
+    package var canEncrypt = false
+    /// Whether the node has had a peer of which the store has no record.
+    package var hasHadPeer = false
     /// Returns whether the record's owner has signed it for this cluster.
     package var verifyRecord: @Sendable (SignedRecord) -> Bool
     package var verifyRevocation: @Sendable (SignedRevocation) -> Bool

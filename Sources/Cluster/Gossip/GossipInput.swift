@@ -102,6 +102,8 @@ package enum GossipEffect: Sendable {
     case settled(NetworkSettings)
     /// The cluster uses settings that contradict the operator's.
     case contradicted([String])
+    /// This machine cannot use the settings, for the reason that `GossipConfiguration.objection` has given.
+    case objected(String)
     case takeNewIdentity
     /// A member sends cluster keys, encrypted to this node.
     case keyRing([UInt8], from: NodeID)

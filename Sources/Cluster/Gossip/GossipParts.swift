@@ -246,7 +246,11 @@ struct GossipParts: ~Copyable, Sendable {
         twins.start(now)
         joiner.restartTimeout(now)
         let isAlone = !configuration.hasSeeds && restored.isEmpty
-        if isAlone || joiner.offer.agreed { settle(joiner.offer.settings, now) }
+        if joiner.offer.agreed {
+            settle(joiner.offer.settings, now)
+        } else if isAlone {
+            carryOut([joiner.create()], now)
+        }
         carryOut(joiner.start(isAlone: isAlone, now), now)
         if isAlone {
             sync.finish()
@@ -293,6 +297,27 @@ struct GossipParts: ~Copyable, Sendable {
         }
         let peersExpected = configuration.hasSeeds || !known.isEmpty
         feedLedger(.start(peersExpected: peersExpected, joinTimeout: joiner.timeLeft(at: now)), now)
+    }
+
+    private var hasNeverHadPeer: Bool {
+        !configuration.hasHadPeer && members.all.isEmpty && ledger?.table.revocations.isEmpty != false
+    }
+
+    /// Whether this node must learn a node's mode before it takes it as its first peer, which would fix its own mode.
+    private var awaitsMode: Bool {
+        !joiner.hasComparedSettings && joiner.offer.settings.isEncrypted && hasNeverHadPeer
+    }
+
+    private mutating func changeMode(to settings: NetworkSettings, _ now: Instant) {
+        joiner.settled(settings)
+        effects.append(.settled(settings))
+        feedLedger(.tunnels(configuration.tunnels(settings)), now)
+        if let own = ledger?.own { feedPaths(.own(own, overlay: settings.pool.network), now) }
+    }
+
+    private mutating func stop(with effect: GossipEffect) {
+        effects.append(effect)
+        isRunning = false
     }
 
     /// Tells the parts that this node has exchanged its whole table with a peer, or has no peer.
@@ -489,6 +514,7 @@ struct GossipParts: ~Copyable, Sendable {
             case .waiting: effects.append(.event(.clusterSilent))
             case .resolveSeeds: effects.append(.resolveSeeds)
             case .settle(let settings): settle(settings, now)
+            case .object(let reason): stop(with: .objected(reason))
             case .synchronised: if !isSynchronised { synchronised(now) }
             }
         }
@@ -653,7 +679,7 @@ struct GossipParts: ~Copyable, Sendable {
             send([.claimAcknowledged(version)], to: source, piggyback: false)
         }
         answerPreviousPeer(datagram, at: source, now)
-        for message in datagram.messages where inbox.admit(message, now) {
+        for message in datagram.messages where isRunning && inbox.admit(message, now) {
             receive(message, from: header.sender, at: source, now)
         }
         // A message may have banned this node or the sender.
@@ -713,7 +739,7 @@ struct GossipParts: ~Copyable, Sendable {
             if source.forwarding == nil { joiner.noteJoinRequest(from: source.endpoint, by: members[sender], now) }
             agree(on: offer, from: sender, at: source, now)
             send(
-                [.welcome(joiner.offer, tableHash: tableHash), ownRecord].compactMap(\.self), to: source,
+                [.welcome(joiner.sharedOffer, tableHash: tableHash), ownRecord].compactMap(\.self), to: source,
                 piggyback: false)
             return
         case .welcome(let offer, let theirHash): return welcomed(offer, theirHash, by: sender, at: source, now)
@@ -727,6 +753,10 @@ struct GossipParts: ~Copyable, Sendable {
         }
         // Do not bind the ledger to a constant: that copy would make the ledger copy its table at the next change.
         guard ledger != nil else { return }
+        if awaitsMode {
+            if inbox.mayAnswer(sender, now) { sendJoinRequest(to: source) }
+            return
+        }
         if members[sender] == nil, message.isForMembers { return }
         switch message {
         case .ping(let sequence, let target, let theirHash):
@@ -858,6 +888,7 @@ struct GossipParts: ~Copyable, Sendable {
     }
 
     private mutating func answerPreviousPeer(_ datagram: Datagram, at source: Destination, _ now: Instant) {
+        guard joiner.awaitsMember || awaitsMode else { return }
         for sign in joiner.evidenceOfEarlierInstance(in: datagram.messages) {
             switch sign {
             case .pinged: if inbox.mayAnswer(datagram.header.sender, now) { sendJoinRequest(to: source) }
@@ -870,7 +901,7 @@ struct GossipParts: ~Copyable, Sendable {
     }
 
     private mutating func sendJoinRequest(to destination: Destination) {
-        let request = GossipMessage.joinRequest(joiner.offer, tableHash: tableHash)
+        let request = GossipMessage.joinRequest(joiner.request(isAlone: hasNeverHadPeer), tableHash: tableHash)
         send([request, ownRecord].compactMap(\.self), to: destination, piggyback: false)
     }
 
@@ -894,13 +925,12 @@ struct GossipParts: ~Copyable, Sendable {
     private mutating func agree(
         on theirs: SettingsOffer, from sender: NodeID, at source: Destination, _ now: Instant
     ) -> Bool {
-        switch joiner.agree(on: theirs, from: sender, now) {
+        switch joiner.agree(on: theirs, from: sender, isAlone: hasNeverHadPeer, now) {
         case .same(let isNew):
-            if ledger == nil {
-                settle(joiner.offer.settings, now)
-            } else if isNew {
-                effects.append(.settled(joiner.offer.settings))
-            }
+            if isNew { effects.append(.settled(joiner.offer.settings)) }
+            return true
+        case .changeMode(let settings):
+            changeMode(to: settings, now)
             return true
         case .follow(let settings):
             settle(settings, now)
@@ -910,8 +940,10 @@ struct GossipParts: ~Copyable, Sendable {
             effects.append(.event(.foreignSettings(source.endpoint)))
             return false
         case .contradicts(let differences):
-            effects.append(.contradicted(differences))
-            isRunning = false
+            stop(with: .contradicted(differences))
+            return false
+        case .objects(let reason):
+            stop(with: .objected(reason))
             return false
         }
     }

@@ -15,6 +15,8 @@ struct Joiner: Sendable {
         case resolveSeeds
         /// This node creates a cluster with these settings.
         case settle(NetworkSettings)
+        /// This machine may not create a cluster, for this reason.
+        case object(String)
         case synchronised
         /// The join has timed out without an answer from a member, and this node keeps waiting.
         case waiting
@@ -26,12 +28,16 @@ struct Joiner: Sendable {
         case same(isNew: Bool)
         /// This node adopts the other node's settings.
         case follow(NetworkSettings)
+        /// This node has never had a peer, and adopts the mode of the cluster that it has met.
+        case changeMode(NetworkSettings)
         /// This node keeps its settings. The other node may adopt them.
         case lead
         /// The other node belongs to another cluster.
         case foreign
         /// This node's operator asked for different settings.
         case contradicts([String])
+        /// This machine cannot use the settings, for this reason.
+        case objects(String)
     }
 
     /// Evidence that a peer remembers an earlier instance of this node, which has lost its database.
@@ -70,7 +76,11 @@ struct Joiner: Sendable {
     private var hasUsedToken = false
     private let timing: GossipTiming
     private let differences: @Sendable (NetworkSettings) -> [String]
+    private let objection: @Sendable (NetworkSettings, _ isCreating: Bool) -> String?
+    private let canEncrypt: Bool
     private(set) var offer: SettingsOffer
+    /// Whether this node has compared its settings with those of another node of its cluster.
+    private(set) var hasComparedSettings = false
     private var isSettled = false
     private var search: Search?
     private var seeds: [Endpoint] = []
@@ -103,6 +113,8 @@ struct Joiner: Sendable {
         hasSeeds = configuration.hasSeeds
         timing = configuration.timing
         differences = configuration.differences
+        objection = configuration.objection
+        canEncrypt = configuration.canEncrypt
         founding = configuration.founding
         tokenSeeds = configuration.tokenSeeds
         offer = configuration.offer
@@ -130,9 +142,22 @@ struct Joiner: Sendable {
 
     /// Notes that the cluster uses these settings.
     mutating func settled(_ settings: NetworkSettings) {
-        offer = SettingsOffer(settings: settings, agreed: true, named: offer.named)
+        offer.settings = settings
+        offer.agreed = true
         isSettled = true
         search?.until = nil
+    }
+
+    /// Returns the effect by which this node creates a cluster alone.
+    func create() -> Effect {
+        let settings = withDefaultBackend(offer.settings)
+        return objection(settings, true).map(Effect.object) ?? .settle(settings)
+    }
+
+    private func withDefaultBackend(_ settings: NetworkSettings) -> NetworkSettings {
+        // 0.5.1 does not say whether it names a backend.
+        let isNamed = offer.namesBackend || settings.backend != .vxlan || settings.directRouting || settings.isAutomatic
+        return canEncrypt && !isNamed ? settings.encrypted : settings
     }
 
     mutating func synchronised(_ now: Instant, using random: inout SplitMix64) {
@@ -157,7 +182,7 @@ struct Joiner: Sendable {
     mutating func checkTimeout(_ now: Instant) -> [Effect] {
         guard let until = search?.until, until <= now else { return [] }
         search?.until = nil
-        return [mustWait ? .waiting : .settle(offer.settings)]
+        return [mustWait ? .waiting : create()]
     }
 
     /// - Parameter isSyncing: this node is reading a peer's table, so seeds that have answered get no further request.
@@ -204,7 +229,7 @@ struct Joiner: Sendable {
         guard hasStarted else { return [] }
         if !mustWait, !endpoints.isEmpty, endpoints.allSatisfy({ $0 == own }), detector.members.isEmpty {
             // This node is the only seed, so it is the first of its cluster.
-            return (isSettled ? [] : [.settle(offer.settings)]) + [.synchronised]
+            return (isSettled ? [] : [create()]) + [.synchronised]
         }
         if search != nil {
             // Without an address, the next attempt comes as planned.
@@ -250,9 +275,27 @@ struct Joiner: Sendable {
         hasUnsolicitedJoinRequest = true
     }
 
+    /// The offer in a welcome.
+    var sharedOffer: SettingsOffer {
+        var shared = offer
+        if shared.settings.isEncrypted { shared.settings.encryption = .marked }
+        return shared
+    }
+
+    /// The offer in a join request. An encrypted node that has never had a peer asks as a new node does, because 0.5.1
+    /// would spread its mark through the cluster that it meets.
+    func request(isAlone: Bool) -> SettingsOffer {
+        guard isAlone, offer.settings.isEncrypted else { return sharedOffer }
+        return SettingsOffer(settings: offer.settings.unmarked, agreed: false, named: offer.named)
+    }
+
     /// Decides between the offers of two nodes. Settings that are in use win, then the offer with more explicitly
     /// chosen values, then the offer of the lower nodeID.
-    mutating func agree(on theirs: SettingsOffer, from sender: NodeID, _ now: Instant) -> Agreement {
+    /// - Parameter isAlone: whether this node has never had a peer.
+    mutating func agree(on theirs: SettingsOffer, from sender: NodeID, isAlone: Bool, _ now: Instant) -> Agreement {
+        let isForeign = isSettled && theirs.agreed && !theirs.settings.agrees(with: offer.settings)
+        if isForeign { return .foreign }
+        hasComparedSettings = true
         if !isSettled, theirs.agreed {
             // However late the member answers, the node reads its table before it claims a subnet. The round trip is
             // at most as long as the answer has taken.
@@ -267,25 +310,39 @@ struct Joiner: Sendable {
         if theirs.settings.agrees(with: offer.settings) {
             let known = offer.settings
             if theirs.agreed || !offer.agreed { offer.settings.merge(unknownOf: theirs.settings) }
-            if !offer.agreed, theirs.settings.isAutomatic { offer.settings.isAutomatic = true }
-            return .same(isNew: offer.settings != known)
+            let settings = adoptingMode(of: theirs, in: offer.settings)
+            guard isSettled else {
+                return objection(settings, !theirs.agreed).map(Agreement.objects) ?? .follow(settings)
+            }
+            guard isAlone, theirs.agreed, settings.isEncrypted != known.isEncrypted else {
+                return .same(isNew: offer.settings != known)
+            }
+            return objection(settings, false).map(Agreement.objects) ?? .changeMode(settings)
         }
-        if isSettled { return theirs.agreed ? .foreign : .lead }
+        if isSettled { return .lead }
         guard theirs.agreed || (theirs.named, nodeID) > (offer.named, sender) else { return .lead }
         return follow(theirs)
     }
 
     private func follow(_ theirs: SettingsOffer) -> Agreement {
         let differences = differences(theirs.settings)
-        var settings = theirs.settings
-        if offer.settings.isAutomatic { settings.isAutomatic = true }
-        return differences.isEmpty ? .follow(settings) : .contradicts(differences)
+        guard differences.isEmpty else { return .contradicts(differences) }
+        let settings = adoptingMode(of: theirs, in: theirs.settings)
+        return objection(settings, !theirs.agreed).map(Agreement.objects) ?? .follow(settings)
+    }
+
+    /// Returns the settings with the marks that this node takes when it joins the other node, or creates a cluster with it.
+    private func adoptingMode(of theirs: SettingsOffer, in settings: NetworkSettings) -> NetworkSettings {
+        if theirs.settings.isEncrypted { return settings.encrypted }
+        let namesAuto = offer.settings.isAutomatic && (offer.namesBackend || !offer.settings.isEncrypted)
+        var settings = settings.unmarked
+        settings.isAutomatic = theirs.settings.isAutomatic || namesAuto
+        return theirs.agreed || theirs.namesBackend ? settings : withDefaultBackend(settings)
     }
 
     /// Returns the evidence in these messages that a peer remembers this node. A node that lost its database asks such
     /// a peer for the settings. The peer treats the request as a replay until it carries a higher incarnation.
     func evidenceOfEarlierInstance(in messages: [GossipMessage]) -> [EarlierInstanceEvidence] {
-        guard awaitsMember else { return [] }
         var signs: [EarlierInstanceEvidence] = []
         var signed: UInt64?
         for message in messages {

@@ -68,14 +68,20 @@ extension SimulatedCluster {
             own.tunnels = [own.backend, .wireGuard(WireGuardOffer(publicKey: own.publicKey, port: own.endpoint.port))]
         }
         let agreed = node.disk.settings
-        let tunnels = own.tunnels
+        let requirement = BackendData.automatic(requiresEncryption: true)
+        let tunnels = own.tunnels.filter { $0 != requirement }
         var configuration = GossipConfiguration(
             identity: identity, own: own, reserved: node.disk.reserved, hint: node.disk.own?.hint,
-            offer: SettingsOffer(settings: agreed ?? named ?? settings, agreed: agreed != nil, named: 1),
+            offer: SettingsOffer(
+                settings: agreed ?? named ?? settings, agreed: agreed != nil, named: 1, namesBackend: named != nil),
             differences: { $0 == named ?? $0 ? [] : ["settings differ"] },
-            verifyRecord: { _ in true }, verifyRevocation: { _ in true }, tunnels: { _ in tunnels },
+            verifyRecord: { _ in true }, verifyRevocation: { _ in true },
+            tunnels: { $0.encryption == .required ? tunnels + [requirement] : tunnels },
             hasSeeds: hasSeeds, randomSeed: random.next())
         configuration.verify = { _, _, _ in true }
+        let canEncrypt = node.canEncrypt
+        configuration.canEncrypt = canEncrypt
+        configuration.objection = { settings, _ in settings.isEncrypted && !canEncrypt ? "no WireGuard" : nil }
         configuration.lifetimes = lifetimes
         configuration.reclaimAfter = reclaimAfter
         configuration.maxMembers = maxMembers
@@ -193,6 +199,9 @@ extension SimulatedCluster {
 
     /// Gives a node --no-relay from its next start on.
     package mutating func refuseRelaying(_ index: Int) { nodes[index].relaysPackets = false }
+
+    /// Gives a machine a kernel with WireGuard, from its next start on.
+    package mutating func addWireGuard(to index: Int) { nodes[index].canEncrypt = true }
 
     /// Gives a node --metered from its next start on. Call it before any node starts, so that all offer WireGuard.
     package mutating func meter(_ index: Int) {

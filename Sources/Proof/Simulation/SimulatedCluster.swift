@@ -190,6 +190,7 @@ package struct SimulatedCluster {
             for nodeID in changed { heard(of: nodeID, by: index) }
         case .settled(let settings): nodes[index].disk.settings = settings
         case .contradicted(let differences): nodes[index].contradictions = differences
+        case .objected(let reason): nodes[index].contradictions = [reason]
         case .takeNewIdentity:
             nodes[index].wantsNewIdentity = true
             queue.add(.renew(index, run: nodes[index].run), at: now + .milliseconds(10))

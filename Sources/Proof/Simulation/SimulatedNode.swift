@@ -39,6 +39,8 @@ package struct SimulatedNode {
     /// Whether the node relays its peers' packets. False stands for --no-relay.
     var relaysPackets = true
     var isMetered = false
+    /// Whether the kernel has WireGuard, so that the node creates and joins encrypted clusters.
+    var canEncrypt = false
     /// The spare ports that wait for an answer.
     var sparePorts: Set<UInt16> = []
     package internal(set) var process: Process?

@@ -38,12 +38,12 @@ extension ByteReader {
         return entries
     }
 
-    /// Reads flags 1 (1: agreed) · number of chosen settings 1 · length 2 · the settings' fields.
+    /// Reads flags 1 (1: agreed, 2: names a backend) · number of chosen settings 1 · length 2 · the settings' fields.
     mutating func settingsOffer() throws(DecodingFailure) -> SettingsOffer {
         let flags = try integer(UInt8.self)
         let named = try integer(UInt8.self)
         let settings = try NetworkSettings(encoded: Array(try slice(Int(try integer(UInt16.self)))))
-        return SettingsOffer(settings: settings, agreed: flags & 1 != 0, named: named)
+        return SettingsOffer(settings: settings, agreed: flags & 1 != 0, named: named, namesBackend: flags & 2 != 0)
     }
 
     /// Reads length of the body 2 · signature 64 · body.
@@ -152,7 +152,7 @@ extension TableEntry: WireValue {
 extension SettingsOffer: WireValue {
     func write(to writer: inout ByteWriter) {
         let settings = self.settings.encoded
-        agreed.write(to: &writer)
+        writer.integer(UInt8(agreed ? 1 : 0) | (namesBackend ? 2 : 0))
         writer.integer(named)
         writer.integer(UInt16(settings.count))
         writer.raw(settings)

@@ -45,11 +45,14 @@ package struct SettingsOffer: Hashable, Sendable {
     package var agreed: Bool
     /// How many of the settings an operator has chosen. The others are defaults.
     package var named: UInt8
+    /// Whether the operator has chosen a backend. Then a cluster that is created from this offer gets no default.
+    package var namesBackend: Bool
 
-    package init(settings: NetworkSettings, agreed: Bool, named: UInt8) {
+    package init(settings: NetworkSettings, agreed: Bool, named: UInt8, namesBackend: Bool = false) {
         self.settings = settings
         self.agreed = agreed
         self.named = named
+        self.namesBackend = namesBackend
     }
 }
 

@@ -186,6 +186,7 @@ package struct LeaseLedger: Sendable {
         case .link(let link):
             if phase == .stopped { own.link = link }
             if own.link != link { changeOwn(&effects) { $0.link = link } }
+        case .tunnels(let tunnels): if own.tunnels != tunnels { changeOwn(&effects) { $0.tunnels = tunnels } }
         case .located(let endpoint, let publicIP, let backend, let others):
             let others = (others ?? Array(own.endpoints.dropFirst())).filter { $0 != endpoint }
             updateAddresses([endpoint] + others.prefix(NodeRecord.maxEndpoints - 1), publicIP, backend, &effects)

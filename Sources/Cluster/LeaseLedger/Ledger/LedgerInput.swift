@@ -28,6 +28,8 @@ package enum LedgerInput: Sendable {
     case linkLocal(AnyIPAddress?)
     /// The underlay's interface has changed.
     case link(NodeLink)
+    /// The node offers these tunnels now.
+    case tunnels([BackendData])
     /// A router translates this node's address.
     case behindNAT
     /// The metered node's contact has changed. The value is nil if it has none.

@@ -23,6 +23,15 @@ package struct BackendKind: OpenValue {
 /// The settings that all nodes of a cluster share. A node that joins without settings of its own takes over the
 /// cluster's.
 package struct NetworkSettings: Hashable, Sendable {
+    package enum Encryption: Sendable {
+        /// The cluster is not an encrypted one. Each node's flags decide.
+        case optional
+        /// The cluster is encrypted, but this node joined it with 0.5.1. It only passes the mark on to new nodes.
+        case marked
+        /// This node has decided to require encryption. Peers are only ever sent `marked`.
+        case required
+    }
+
     package var pool: SubnetPool
     package var backend: BackendKind
     /// VXLAN network identifier, 1 to 16,777,215 (RFC 7348 §5).
@@ -34,6 +43,8 @@ package struct NetworkSettings: Hashable, Sendable {
     /// True with --backend auto, which builds on VXLAN. Members need not agree on it: a joining node inherits it, and
     /// existing members keep their setting.
     package var isAutomatic = false
+    /// Whether the cluster was created encrypted. Members need not agree on it either. Valid only with `isAutomatic`.
+    package var encryption = Encryption.optional
     /// The IPv6 network from --ipv6-network. Nil if the network is derived: see `IPv6Pool`.
     package var ipv6Network: AnyIPBlock?
     /// Fields of later releases, by tag. They are stored and sent unchanged.
@@ -42,6 +53,24 @@ package struct NetworkSettings: Hashable, Sendable {
     /// The VXLAN device's default name. It is the same as flannel's, so that tools and firewall rules written for
     /// flannel still work.
     package var deviceName: String { "flannel.\(vni)" }
+
+    package var isEncrypted: Bool { encryption != .optional }
+
+    /// The same settings for a new encrypted cluster. It has auto's mark too, with which 0.5.1 can join it.
+    package var encrypted: NetworkSettings {
+        var settings = self
+        settings.isAutomatic = true
+        settings.encryption = .required
+        return settings
+    }
+
+    /// The same settings without either mark.
+    package var unmarked: NetworkSettings {
+        var settings = self
+        settings.isAutomatic = false
+        settings.encryption = .optional
+        return settings
+    }
 
     package init(
         pool: SubnetPool, backend: BackendKind = .vxlan, vni: UInt32 = 1, vxlanPort: UInt16 = 8472,
@@ -69,10 +98,9 @@ package struct NetworkSettings: Hashable, Sendable {
 
     /// Whether two settings agree in all fields that members must share.
     package func agrees(with other: NetworkSettings) -> Bool {
-        var same = other
+        var same = other.unmarked
         same.unknown = unknown
-        same.isAutomatic = isAutomatic
-        return self == same
+        return unmarked == same
     }
 
     /// Merges the fields of later releases that `other` has. If the values differ, the lexicographically greater value
@@ -86,11 +114,12 @@ package struct NetworkSettings: Hashable, Sendable {
 /// keeps unknown tags. The values of known tags never change their format.
 ///
 ///     1 pool: network 4, its length 1, subnet length 1, first subnet 4, last subnet 4 · 2 backend 1 · 3 VNI 4 ·
-///     4 VXLAN port 2 · 5 direct routing 1 · 6 auto: empty · 7 IPv6 network: family 1, base 16, length 1
+///     4 VXLAN port 2 · 5 direct routing 1 · 6 auto: empty · 7 IPv6 network: family 1, base 16, length 1 ·
+///     8 encrypted: this node requires it 1
 extension NetworkSettings {
     private enum Tag: UInt8 {
         case pool = 1
-        case backend, vni, vxlanPort, directRouting, automatic, ipv6Network
+        case backend, vni, vxlanPort, directRouting, automatic, ipv6Network, encrypted
     }
 
     /// The longest encoding that is accepted. Together with the longest record it fits one datagram.
@@ -115,6 +144,7 @@ extension NetworkSettings {
                 $0.integer(UInt8(ipv6Network.prefixLength))
             }
         }
+        if isEncrypted { writer.field(Tag.encrypted.rawValue) { $0.integer(UInt8(encryption == .required ? 1 : 0)) } }
         for (tag, value) in unknown.sorted(by: { $0.key < $1.key }) { writer.field(tag) { $0.raw(value) } }
         return writer.bytes
     }
@@ -146,6 +176,10 @@ extension NetworkSettings {
             vxlanPort: try port.integer(), directRouting: try direct.integer(UInt8.self) != 0)
         guard (1..<1 << 24).contains(self.vni), vxlanPort != 0 else { throw .valueOutOfRange }
         isAutomatic = fields.removeValue(forKey: Tag.automatic.rawValue) != nil
+        // 0.5.1 spreads this tag into any cluster that it meets, but not auto's.
+        if let value = fields.removeValue(forKey: Tag.encrypted.rawValue), isAutomatic {
+            encryption = value.first == 1 ? .required : .marked
+        }
         if fields[Tag.ipv6Network.rawValue] != nil {
             var named = value(of: .ipv6Network)
             guard

@@ -291,6 +291,7 @@ extension Daemon {
             feedAddresses(.publish)
         case .contradicted(let differences):
             finish(.failed(StartFailure.contradiction(differences)))
+        case .objected(let reason): finish(.failed(StartFailure(reason, status: StartFailure.usage)))
         case .takeNewIdentity:
             log.error(
                 "another machine runs with this node's identity (a cloned disk?); taking a new identity and subnet",

@@ -37,6 +37,7 @@ struct PathFinding: Hashable, Sendable {
         case diverted = 43
         case blocked = 44
         case noContact = 45
+        case observer = 46
 
         var kind: PathInfo.Kind {
             switch self {

@@ -74,7 +74,7 @@ struct PathVerdict {
         guard peer.provesPaths else { return found(.oldRelease) }
         guard peerHoldsSubnet else { return verdictOfGossip }
         guard let route else { return found(.testing) }
-        guard plan.canProbe(route) else { return found(.noOwnAddress) }
+        guard plan.canProbe(route) else { return found(own.role == .observer ? .observer : .noOwnAddress) }
         switch path.outcome {
         case nil: return found(.testing)
         case .passed: return status.use == .resting ? found(.idle) : proven

@@ -54,7 +54,7 @@ struct PathWords {
         case .testing: .testing
         case .oldRelease: .oldRelease
         case .filtered: .filtered
-        case .noOwnAddress, .noAddress: .untestable
+        case .noOwnAddress, .noAddress, .observer: .untestable
         case .down: .down
         case .skipped, .unprovenLink, .cannotEncrypt, .noCommonFamily, .notEncrypted, .notOnLink: .skipped
         case .noRoute: .noRoute
@@ -80,6 +80,7 @@ struct PathWords {
                 + "\(culprit.record.endpoint.port) within \(network)"
         case .noOwnAddress: "\(here.name) has no address in the overlay"
         case .noAddress: "one of the two has no address in the overlay"
+        case .observer: "their packets must be encrypted, which needs a subnet, and \(here.name) is an observer"
         case .down: "its feltd does not answer; its routes stay"
         case .skipped, .unprovenLink, .cannotEncrypt, .noCommonFamily, .notEncrypted, .notOnLink:
             finding.skipReason.map { "it gets no route: \($0)" } ?? skipMessage
@@ -99,7 +100,7 @@ struct PathWords {
         case .unprovenLink: "they are not on one link, and without WireGuard only neighbours exchange packets"
         case .cannotEncrypt: "their packets must be encrypted, and the kernel of \(culprit.name) lacks WireGuard"
         case .noCommonFamily: "one has only IPv4 and the other only IPv6"
-        case .notEncrypted: "\(there.name) offers no encryption, which --require-encryption demands"
+        case .notEncrypted: "\(there.name) offers no encryption, which \(here.name) requires"
         case .notOnLink: "they are not on one link, which host-gw needs"
         default: "\(here.name) refuses to add a route to \(there.name)"
         }
@@ -121,6 +122,7 @@ struct PathWords {
         case .cannotEncrypt: on(culprit, .run("modprobe wireguard", note: "Linux 5.6 or later; then restart feltd"))
         case .noCommonFamily, .notOnLink: addWireGuard(where: "on both machines")
         case .notEncrypted: on(there, .run("\(.up) --backend wireguard"))
+        case .observer: on(here, .run("\(.up) --unset observer"))
         case .skipped: on(culprit, .readLog)
         case .noRoute: on(culprit, .doctor)
         case .nat:

@@ -38,6 +38,28 @@ import Testing
         #expect(after.plan.unencryptedCount == 1 && after.skipped.isEmpty)
     }
 
+    @Test func `a public machine that adds WireGuard keeps its containers' MTU, and narrows only its routes`() throws {
+        var options = DataplaneOptions()
+        options.addsWireGuard = true
+        var node = try offering(.vxlan)
+        node.apply(options)
+        var peers = try twoPeers()
+        peers[0].offers.append(.wireGuard(offer(1)))
+        let plan = try state(node, peers, handshakes: [offer(1).publicKey: Set(peers[0].prefixes)]).plan
+        #expect(plan.mtu == 1_450)
+        #expect(try plan.peers.map { try $0.path.get().mtu } == [1_440, 1_450])
+        #expect(plan.hasNarrowPaths)
+    }
+
+    @Test(arguments: [BackendKind.wireGuard, .vxlan, .hostGateway])
+    func `with WireGuard, the firewall holds back cleartext, and no route covers the network`(backend: BackendKind)
+        throws
+    {
+        #expect(PacketFilter(try offering(backend)).guardsExits)
+        #expect(DesiredState.fences(try offering(backend)).isEmpty)
+        #expect(!PacketFilter(try configuration(.vxlan)).guardsExits)
+    }
+
     @Test func `behind NAT, WireGuard sends keepalives unless gossip keeps the path open`() throws {
         var peers = try twoPeers()
         for index in peers.indices {

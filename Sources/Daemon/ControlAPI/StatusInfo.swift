@@ -61,6 +61,8 @@ package struct StatusInfo: Codable, Hashable, Sendable {
             package static let dataplane = Subject(rawValue: "dataplane")
             /// A rule of another program that feltd cannot copy.
             package static let iptables = Subject(rawValue: "iptables")
+            /// Traffic that is unencrypted although the operator has not chosen that.
+            package static let encryption = Subject(rawValue: "encryption")
             package static let clients = Subject(rawValue: "clients")
             package static let ipv6 = Subject(rawValue: "--ipv6")
             package static let publicIP = Subject(rawValue: "--public-ip")
@@ -107,6 +109,8 @@ package struct StatusInfo: Codable, Hashable, Sendable {
         package var encryption: String?
         /// Whether the node chooses a tunnel for each peer (--backend auto).
         package var automatic: Bool?
+        /// WireGuard's UDP port. Nil unless WireGuard has a port of its own.
+        package var wireGuardPort: UInt16?
         /// The protocols for which feltd reports `forward-drop`: "tcp", "udp". Nil if there are none.
         package var cutProtocols: [String]?
 

@@ -2,15 +2,15 @@ internal import ControlAPI
 package import Dataplane
 internal import POSIX
 
-/// The options that feltd last ran with, so that commands derive the same plan while it is stopped. feltd itself never
-/// acts on the file.
+/// The options that feltd last ran with, so that commands derive the same plan while it is stopped. feltd itself reads
+/// only whether it has added WireGuard to a VXLAN cluster, or why not.
 package struct OptionsFile {
     private let path: String
 
     package init(besideDatabase database: String) { path = Files.parent(of: database) + "/dataplane.json" }
 
     /// Returns the stored options, or nil if the file is missing or damaged.
-    func read() -> DataplaneOptions? {
+    package func read() -> DataplaneOptions? {
         try? JSONLine.decode(DataplaneOptions.self, from: Files.read(path, limit: 4_096))
     }
 

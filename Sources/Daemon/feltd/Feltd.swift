@@ -14,7 +14,7 @@ internal import POSIX
             "An overlay network without a control plane: one subnet per machine, all containers can reach each other.",
         usage: "feltd [<options>]\nfeltd up [<options>]",
         discussion: """
-            First machine:     feltd up --backend auto
+            First machine:     feltd up
             Next machines:     ssh first leasectl token | feltd up --join -
             In the foreground: feltd
 

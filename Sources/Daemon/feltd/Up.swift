@@ -14,7 +14,7 @@ struct Up: AsyncParsableCommand {
             command that adds the next machine. If nothing has changed, feltd is not restarted. If the new settings \
             break a working machine, they are rolled back. Without systemd, feltd runs in the foreground.
 
-            First machine:  feltd up --backend auto
+            First machine:  feltd up
             Next machines:  echo TOKEN | feltd up --join -
             """)
 

@@ -216,8 +216,9 @@ extension Facts {
         let notes = daemon.status?.dataplane.notes ?? []
         let filter = notes.filter { $0.subject == .filter }.map { "the filter \($0.message)" }
         let publicIP = notes.filter { $0.subject == .publicIP }.map { "--public-ip: \($0.message)" }
+        let encryption = notes.filter { $0.subject == .encryption }.map { "encryption \($0.message)" }
         let iptables = notes.filter { $0.subject == .iptables }.map(\.message)
-        return filter + publicIP + iptables
+        return filter + publicIP + encryption + iptables
             + [firewall.portList?.note(self), firewall.wayOut].compactMap(\.self) + MachineChecks.checksumNotes(self)
     }
 

@@ -50,7 +50,7 @@ package struct FeltDocument {
             "subnetMin": .string("\(pool.subnetMin)"), "subnetMax": .string("\(pool.subnetMax)"),
             "backend": .string(settings.backend.label), "vni": .number(settings.vni),
             "vxlanPort": .number(settings.vxlanPort), "directRouting": .bool(settings.directRouting),
-            "automatic": .bool(settings.isAutomatic),
+            "automatic": .bool(settings.isAutomatic), "encrypted": .bool(settings.isEncrypted),
         ])
     }
 
@@ -101,7 +101,7 @@ package struct FeltDocument {
             vxlanPort: try place.required("vxlanPort").number(in: 1...65_535),
             directRouting: try place.required("directRouting").flag)
         settings.isAutomatic = try place.member("automatic")?.flag ?? false
-        return settings
+        return try place.member("encrypted")?.flag == true && kind == .vxlan ? settings.encrypted : settings
     }
 
     private static func peer(_ place: DocumentPlace, _ clusterID: UInt64) throws -> StoredPeer {

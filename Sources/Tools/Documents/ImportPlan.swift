@@ -123,8 +123,10 @@ package struct ImportPlan {
     private mutating func importNodeSettings(_ settings: [String: String], _ target: ImportTarget) throws {
         let bytes = Array((try JSONValue(encoding: settings).pretty + "\n").utf8)
         let current = try? Files.read(target.nodeSettings)
-        guard bytes != current, current != nil || !settings.isEmpty else { return }
+        guard bytes != current else { return }
+        // Written even if empty: the file also tells feltd that flannel's backend was chosen.
         nodeSettings = bytes
+        guard current != nil || !settings.isEmpty else { return }
         let flags = settings.map { "--\($0.key)=\($0.value)" }.sorted().joined(separator: " ")
         lines.append(
             settings.isEmpty

@@ -14,7 +14,7 @@ internal import LeaseStore
         commandName: "leasectl", abstract: "Show, check and change a Felt cluster.",
         usage: "leasectl [<options>] <command>",
         discussion: """
-            feltd up --backend auto   Create a cluster, and show how to add machines.
+            feltd up                  Create a cluster, and show how to add machines.
             leasectl network docker   Connect this machine's containers.
             leasectl list             Show the machines and their subnets.
             leasectl status --all     Find out which machine has a fault.

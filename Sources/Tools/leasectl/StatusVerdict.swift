@@ -101,7 +101,7 @@ struct StatusVerdict {
         switch problem {
         case .refused: status.access?.cure ?? .doctor
         // Its details name the cause.
-        case .overBudget: nil
+        case .overBudget, .unencrypted: nil
         case .departed: problem.fix
         case .containersDisconnected: status.disconnectedContainers?.fix
         case .networkMTU: status.oversizedNetwork?.fix

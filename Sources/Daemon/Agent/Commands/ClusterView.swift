@@ -29,6 +29,7 @@ struct ClusterView: Sendable {
         var hasNewIdentity = false
         var storePath = ""
         var clientGateway = ClientGateway()
+        var encryption: EncryptionPolicy?
         /// The cryptography for the roster. Nil for an insecure cluster.
         var cryptography: (any AccessCryptography)?
     }
@@ -398,6 +399,12 @@ struct ClusterView: Sendable {
         }
         if routing.isNameUnresolved, let name = setup.configuration.publicName {
             info.notes = (info.notes ?? []) + [StatusInfo.Note(.publicIP, message: Self.unresolved(name))]
+        }
+        if let plan = report?.plan, let warning = setup.encryption?.warning(about: plan) {
+            info.notes?.append(StatusInfo.Note(.encryption, message: warning))
+        }
+        if let wireGuard = report?.plan?.configuration.wireGuard, wireGuard.sharedPort == nil {
+            info.wireGuardPort = wireGuard.port
         }
         info.encryption = report?.plan?.encryption
         info.automatic = report?.plan?.configuration.isAutomatic

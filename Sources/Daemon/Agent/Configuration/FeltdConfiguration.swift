@@ -89,6 +89,8 @@ package struct FeltdConfiguration: Equatable, Sendable {
     package var hooks: String?
     package var logLevel = Logger.Level.info
     package var logFormat = LogFormat.text
+    /// Whether the machine's settings were imported from flannel.
+    private var isImported = false
     /// Wrong settings that an earlier release accepted. A new machine refuses them; an upgrade must not stop one that
     /// has state.
     package var warnings: [ConfigurationError] = []
@@ -134,7 +136,8 @@ package struct FeltdConfiguration: Equatable, Sendable {
         if let hostName, !hostName.isEmpty { name = hostName }
         objections += try apply(chosen)
         let imported = "\(stateDirectory)/\(FlannelConfiguration.importedFile)"
-        if Files.exists(imported) {
+        isImported = Files.exists(imported)
+        if isImported {
             objections += try apply(ConfigurationFile(path: imported).settings().filter { chosen[$0.key] == nil })
         }
         if let objection = objections.first, !hasState { throw objection }
@@ -168,8 +171,11 @@ package struct FeltdConfiguration: Equatable, Sendable {
         return objections
     }
 
+    /// Whether the operator has chosen how packets travel. Otherwise feltd encrypts them where it can.
+    var namesBackend: Bool { request.backend != nil || request.directRouting == true || isImported }
+
     /// Whether feltd has run on this machine.
-    private var hasState: Bool { ["felt.db", "cluster"].contains { Files.exists("\(stateDirectory)/\($0)") } }
+    var hasState: Bool { ["felt.db", "cluster"].contains { Files.exists("\(stateDirectory)/\($0)") } }
 
     mutating func use(_ instance: Instance) {
         self.instance = instance
@@ -204,7 +210,7 @@ extension FeltdConfiguration {
                 named ?? Setting.vxlanPort.flag,
                 "gossip and VXLAN would both use UDP port \(bindPort); change --bind or --vxlan-port")
         }
-        if offersWireGuard(in: settings), [bindPort, settings.vxlanPort].contains(wireGuardPort) {
+        if dataplaneOptions.offersWireGuard(in: settings), [bindPort, settings.vxlanPort].contains(wireGuardPort) {
             throw ConfigurationError(
                 chosen[.wireguardPort]?.input ?? Setting.wireguardPort.flag,
                 "WireGuard cannot use UDP port \(wireGuardPort), which gossip or VXLAN uses; choose another")
@@ -262,13 +268,6 @@ extension FeltdConfiguration {
                 chosen["mtu"]?.input ?? "--mtu",
                 "an MTU of \(mtu) is too small for IPv6, which needs \(least); raise it, or leave --ipv6 out")
         }
-    }
-
-    /// Whether this node offers WireGuard to its peers. It can do so whatever the cluster's backend is.
-    package func offersWireGuard(in settings: NetworkSettings) -> Bool {
-        let isWanted = [settings.backend, request.backend].contains(.wireGuard) || requiresEncryption
-        return isWanted && settings.backend != .alloc
-            || dataplaneOptions.isAutomatic(in: settings) && WireGuardOptions.isSupported
     }
 
     /// Throws if the operator's pin is not one of the cluster's subnets. A joining node calls this once it knows them.

@@ -45,9 +45,9 @@ extension Setting {
         Row(.netConf, .path("file"), "Read flannel's net-conf.json."),
         Row(
             .backend, .text("type"),
-            "auto, vxlan, host-gw, wireguard or alloc (default: the cluster's, else vxlan). auto uses plain routes or "
-                + "VXLAN within a private LAN, and WireGuard beyond it. Machines with wireguard encrypt what they send each "
-                + "other, whatever the cluster's backend."
+            "auto, vxlan, host-gw, wireguard or alloc (default: the cluster's; a new cluster encrypts all traffic with "
+                + "WireGuard). auto trusts a private LAN, and encrypts only beyond it. vxlan and host-gw encrypt nothing. "
+                + "Machines with wireguard encrypt what they send each other, whatever the cluster's backend."
         ) {
             $0.request.isAutomatic = try $1.text() == "auto"
             $0.request.backend = $0.request.isAutomatic ? .vxlan : try $1.backend()

@@ -130,6 +130,7 @@ package struct UpPlan: Sendable {
             StartFailure("\(problem); feltd was not restarted", status: isStored ? StartFailure.usage : 1)
         }
         if let objection = request.next.objection {
+            if request.next.isFirstStart { throw objection }
             throw refusal("\(objection)", isStored: objection == request.stored?.objection)
         }
         // The store learns of the first peer a moment after feltd.

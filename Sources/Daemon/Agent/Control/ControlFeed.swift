@@ -88,11 +88,11 @@ struct ControlHandlers: Sendable {
 
     /// The WireGuard device's peers.
     private func tunnels() async -> [WireGuardPeer] {
-        let configuration = daemon.context.configuration
-        guard let settings = await daemon.view.gossip.settings, configuration.offersWireGuard(in: settings) else {
+        let context = daemon.context
+        guard let settings = await daemon.view.gossip.settings, context.wireGuard(in: settings) != nil else {
             return []
         }
-        return await daemon.context.dataplane.wireGuardPeers(of: configuration.instance)
+        return await context.dataplane.wireGuardPeers(of: context.configuration.instance)
     }
 
     /// Returns the entries that the kernel should hold. `leasectl trace` and `routes` compare them with the actual

@@ -139,6 +139,6 @@ extension ClusterView.Setup {
         self.init(
             configuration: context.configuration, clusterID: context.clusterID, firstRecord: context.firstRecord,
             seeds: context.seeds, hasNewIdentity: context.hasNewIdentity, storePath: context.storePath,
-            clientGateway: context.clientGateway, cryptography: context.cryptography)
+            clientGateway: context.clientGateway, encryption: context.encryption, cryptography: context.cryptography)
     }
 }

@@ -1,6 +1,8 @@
+internal import Addressing
 internal import ControlAPI
 internal import Gossip
 internal import LeaseLedger
+internal import Paths
 internal import Routing
 
 /// Asks the machines for their reports, and answers such requests.
@@ -88,6 +90,21 @@ extension ClusterView {
         }
     }
 
+    /// The members of an encrypted cluster that run 0.5.1, which cannot report cleartext, and that share a site with
+    /// another member that allows it.
+    private var unencryptedFormerMembers: Set<NodeID> {
+        guard gossip.settings?.isEncrypted == true, let table = gossip.ledger?.table else { return [] }
+        let lenient = table.all.map(\.record).filter {
+            $0.tunnels.contains(.automatic(requiresEncryption: false)) && $0.publicIP.isPrivate && $0.role != .departed
+        }
+        // The machines of a distant site are all seen at its router's address.
+        let sites = Dictionary(grouping: lenient) { record -> AnyIPAddress? in
+            gossip.path(to: record.nodeID, at: now)?.path.endpoint.flatMap { $0.address.isPrivate ? nil : $0.address }
+        }
+        let neighbours = sites.values.filter { $0.count > 1 }.joined()
+        return Set(neighbours.filter { $0.software.hasPrefix("0.5.") }.map(\.nodeID))
+    }
+
     /// - Parameters:
     ///   - only: nil for all members.
     ///   - answer: gives a peer's report.
@@ -96,6 +113,7 @@ extension ClusterView {
     {
         guard let table = gossip.ledger?.table else { return [] }
         let (nodes, paths) = (NodesByPrefix(table.all.map(\.nodeID)), paths)
+        let unencrypted = unencryptedFormerMembers
         return members.compactMap { member in
             guard let node = NodeID(hexadecimal: member.nodeID.rawValue), only == nil || node == only else {
                 return nil
@@ -106,6 +124,9 @@ extension ClusterView {
             } else if let answer = answer(node), let report = try? StatusReport(encoded: answer.bytes, nodes: nodes) {
                 row.ageSeconds = answer.ageSeconds.map { Int($0) }
                 paths.add(report, by: node, to: &row)
+                if unencrypted.contains(node), row.paths?.counts[PathInfo.Kind.lan.rawValue] ?? 0 > 0 {
+                    row.ownProblems?.append(.unencrypted)
+                }
             }
             return row
         }

@@ -10,6 +10,7 @@ internal import Routing
 /// The daemon's configuration and workers, created once by `Launcher`.
 struct DaemonContext: Sendable {
     let configuration: FeltdConfiguration
+    let encryption: EncryptionPolicy
     let log: Logger
     let clusterID: UInt64
     /// The key ring at the start. Nil for an insecure cluster.
@@ -21,8 +22,10 @@ struct DaemonContext: Sendable {
     let vtepMAC: MACAddress
     let wireGuardKey: WireGuardKey?
     let clientKey: WireGuardKey?
-    /// The WireGuard device's port, if its packets travel through gossip's port.
-    let hiddenWireGuardPort: UInt16?
+    /// The WireGuard device's port.
+    let wireGuardPort: UInt16
+    /// Whether WireGuard's packets travel through gossip's port.
+    let sharesPort: Bool
     /// Whether the disk belonged to another identity at the start.
     let hasNewIdentity: Bool
     /// The node's record until the ledger starts.
@@ -114,7 +117,7 @@ struct DaemonContext: Sendable {
         var dataplane = DataplaneConfiguration(
             instance: configuration.instance, settings: settings, forwards: configuration.forwards, vtepMAC: vtepMAC,
             ownSubnet: ownSubnet)
-        dataplane.apply(configuration.dataplaneOptions)
+        dataplane.apply(encryption.options)
         dataplane.wireGuard = wireGuard(in: settings)
         dataplane.ipv6Pool = IPv6Pool(settings, clusterID: clusterID)
         dataplane.hasIPv6 = firstRecord.hasIPv6
@@ -145,21 +148,20 @@ struct DaemonContext: Sendable {
     /// The tunnels in this node's record.
     func tunnels(_ settings: NetworkSettings) -> [BackendData] {
         let port = wireGuard(in: settings)?.publicPort
-        let mark = BackendData.automatic(requiresEncryption: configuration.requiresEncryption)
+        let mark = BackendData.automatic(requiresEncryption: encryption.options.requiresEncryption(in: settings))
         let tunnels = settings.tunnels(
             vtepMAC: vtepMAC,
             wireGuard: wireGuardKey.flatMap { key in
                 port.map { WireGuardOffer(publicKey: key.publicKey, port: $0) }
             })
-        return configuration.dataplaneOptions.isAutomatic(in: settings) ? tunnels + [mark] : tunnels
+        return encryption.options.isAutomatic(in: settings) ? tunnels + [mark] : tunnels
     }
 
     /// Returns the key and ports of the WireGuard device, or nil if this node does not offer WireGuard.
     func wireGuard(in settings: NetworkSettings) -> WireGuardOptions? {
-        guard configuration.offersWireGuard(in: settings), let wireGuardKey else { return nil }
+        guard encryption.options.offersWireGuard(in: settings), let wireGuardKey else { return nil }
         return WireGuardOptions(
-            privateKey: wireGuardKey.privateKey, port: hiddenWireGuardPort ?? configuration.wireGuardPort,
-            sharedPort: hiddenWireGuardPort == nil ? nil : bindPort)
+            privateKey: wireGuardKey.privateKey, port: wireGuardPort, sharedPort: sharesPort ? bindPort : nil)
     }
 }
 
@@ -189,6 +191,7 @@ extension FeltdConfiguration {
         options.udpChecksum = udpChecksum
         if requiresEncryption || request.backend == .wireGuard { options.requiresEncryption = requiresEncryption }
         if request.backend != nil, !request.isAutomatic { options.namesBackend = true }
+        if request.isAutomatic { options.trustsLAN = true }
         if !usesPlainRoutes { options.declinesPlainRoutes = true }
         return options
     }

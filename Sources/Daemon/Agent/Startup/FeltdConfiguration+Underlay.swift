@@ -29,7 +29,7 @@ extension FeltdConfiguration {
         guard let settings = try? request.resolved(), request.backend?.carriesPackets != false else { return }
         var plan = DataplaneConfiguration(
             settings: settings, deviceName: device, mtu: mtu, vtepMAC: MACAddress(locallyAdministered: 0))
-        if offersWireGuard(in: settings) {
+        if dataplaneOptions.offersWireGuard(in: settings) {
             plan.wireGuard = WireGuardOptions(privateKey: [], port: wireGuardPort)
         }
         do {

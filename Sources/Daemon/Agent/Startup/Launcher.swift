@@ -54,6 +54,8 @@ package struct Launcher: Sendable {
         let attachment = try await awaitUnderlay(worker, control, stop)
         guard let attachment else { return }
         control.wait(for: ControlProtocol.disk)
+        let objection = await Threads.run { configuration.objectionToFirstStart(at: attachment.underlay.address) }
+        if let objection { throw objection }
         let store = try await Threads.run { Result { () throws(StartFailure) in try openStore() } }.get()
         if let socketFailure { throw socketFailure }
         var session = Session(

@@ -18,6 +18,8 @@ package struct Preflight: Sendable {
     var hasForeignKeyFile = false
     /// Whether other keys would be in use beside the file's. A member that answered under one would adopt them all.
     var mixesKeys = false
+    /// Whether the machine has never had a cluster.
+    var isFirstStart = false
     var hasLeft = false
     package var hasRemovedTokenKey = false
     /// Whether the store holds another machine's record.
@@ -29,7 +31,7 @@ package struct Preflight: Sendable {
 
     init() {}
 
-    /// Checks a configuration against the machine's store. A machine that has never joined has only its keys checked.
+    /// Checks a configuration against the machine's store. Without a cluster, only the creation of one is checked.
     package init(_ configuration: FeltdConfiguration) {
         guard let state = try? LeaseStoreReader(stateDirectory: configuration.stateDirectory).readAll(),
             state.settingsAgreed, let settings = state.settings
@@ -40,6 +42,9 @@ package struct Preflight: Sendable {
             if createsCluster, usesStoredKeys, KeyRingFile.unconfirmed(in: configuration.stateDirectory) != nil {
                 unconfirmedKeys = KeyRingFile.path(in: configuration.stateDirectory)
             }
+            let underlay = try? UnderlaySelector.select(configuration.underlayRequest)
+            objection = underlay.flatMap { configuration.objectionToFirstStart(at: $0.address) }
+            isFirstStart = true
             return
         }
         let keys = try? KeyRingFile.read(in: configuration.stateDirectory)
@@ -69,7 +74,11 @@ package struct Preflight: Sendable {
             changesCluster = ties.mayChangeCluster
             objection = changesCluster ? nil : .otherCluster
         } else {
-            objection = differences.isEmpty ? configuration.objection(to: settings) : .contradiction(differences)
+            let settings = configuration.applyingBackend(to: settings, isAlone: !ties.knowsOthers)
+            let policy = EncryptionPolicy(configuration, address: nil, isNew: false, ties: ties)
+            objection =
+                differences.isEmpty
+                ? configuration.objection(to: settings) ?? policy.objection(to: settings) : .contradiction(differences)
         }
         if let path = configuration.keyFile, !InputFile.isStream(path) {
             do { _ = try KeyFile(path: path).load() } catch { objection = StartFailure("--key-file: \(error)") }

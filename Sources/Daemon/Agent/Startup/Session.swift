@@ -3,6 +3,7 @@ internal import Addressing
 internal import ControlAPI
 internal import Dataplane
 internal import Gossip
+internal import Inspection
 internal import LeaseLedger
 internal import LeaseStore
 internal import Logging
@@ -40,7 +41,10 @@ extension Launcher {
         let clusterID = keyRing?.clusterID ?? ClusterKey.insecureClusterID
         let keySealing = KeyRingSealing(identity: identity)
         let fingerprint = MachineFingerprint.read()
-        let settings = try startSettings(session.state)
+        let ties = ClusterTies(session.state, keys: keyRing)
+        let settings = try startSettings(session, ties)
+        let encryption = await encryptionPolicy(session, settings, ties)
+        if settings.agreed, let objection = encryption.objection(to: settings.settings) { throw objection }
         // If the machine had another identity before (a clone's, perhaps), the device may have another machine's
         // address.
         let isAnother = retirement != nil || (earlier != nil && earlier != identity.nodeID)
@@ -63,15 +67,17 @@ extension Launcher {
         }
         session.state.own = own
         let hooks = configuration.hooks.map { HookRunner(directory: HookDirectory(path: $0), log: log) }
-        let sharesPort = configuration.sharesPort && FirewallCommand.isAvailable
-        let hiddenPort = sharesPort ? await session.worker.hiddenWireGuardPort(configuration, settings.settings) : nil
+        let hidesPort = configuration.sharesPort && FirewallCommand.isAvailable
+        let hiddenPort = hidesPort ? await session.worker.hiddenWireGuardPort(configuration, settings.settings) : nil
         let pathsFile = PathsFile(besideDatabase: session.store.path)
         let context = DaemonContext(
-            configuration: warningOfKeyFile(naming: session.keyFileCluster, in: clusterID), log: log,
+            configuration: warningOfKeyFile(naming: session.keyFileCluster, in: clusterID), encryption: encryption,
+            log: log,
             clusterID: clusterID, keyRing: keyRing, keySealing: keySealing,
             seeds: seeds, vtepMAC: vtepMAC, wireGuardKey: WireGuardKey(identity: identity),
             clientKey: WireGuardKey(forClientsOf: identity),
-            hiddenWireGuardPort: hiddenPort, hasNewIdentity: isAnother,
+            wireGuardPort: hiddenPort ?? configuration.wireGuardPort,
+            sharesPort: hiddenPort != nil, hasNewIdentity: isAnother,
             firstRecord: firstRecord(
                 identity, own, session, settings.settings, vtepMAC, fingerprint, sequence: published,
                 security: keyRing.flatMap { keyRing in
@@ -97,13 +103,15 @@ extension Launcher {
                     session.state.peers.map { ($0.record.nodeID, $0.record.version) }, uniquingKeysWith: { $1 }) : [:])
         // A joining node learns the cluster's settings later (`Daemon.settled`).
         if settings.agreed || seeds.isEmpty && !configuration.discovers {
+            let isEncrypted = !settings.agreed && !session.hasLostDatabase && encryption.createsEncryptedCluster
             let conflict = await context.conflict(
-                of: settings.settings, isMember: settings.agreed, underlay: session.attachment.underlay)
+                of: isEncrypted ? settings.settings.encrypted : settings.settings, isMember: settings.agreed,
+                underlay: session.attachment.underlay)
             if let conflict {
                 throw conflict
             }
         }
-        var options = configuration.dataplaneOptions
+        var options = encryption.options
         if configuration.choosesInterface { options.interface = session.attachment.underlay.name }
         await session.store.save(options)
         let guests = await session.store.readGuests()
@@ -133,18 +141,41 @@ extension Launcher {
     }
 
     /// The agreed settings from the store. If there are none, those that the operator asks for.
-    private func startSettings(_ state: StoredState) throws(StartFailure) -> SettingsOffer {
-        if state.settingsAgreed, var settings = state.settings {
-            let differences = configuration.request.differences(from: settings)
+    private func startSettings(_ session: Session, _ ties: ClusterTies) throws(StartFailure) -> SettingsOffer {
+        let request = configuration.request
+        func offer(_ settings: NetworkSettings, agreed: Bool) -> SettingsOffer {
+            SettingsOffer(
+                settings: settings, agreed: agreed, named: request.named, namesBackend: configuration.namesBackend)
+        }
+        if session.state.settingsAgreed, let settings = session.state.settings {
+            let differences = request.differences(from: settings)
             guard differences.isEmpty else { throw StartFailure.contradiction(differences) }
-            if configuration.request.backend == .vxlan { settings.isAutomatic = configuration.request.isAutomatic }
-            return SettingsOffer(settings: settings, agreed: true, named: configuration.request.named)
+            let isAlone = !ties.knowsOthers && !session.hasLostDatabase
+            return offer(configuration.applyingBackend(to: settings, isAlone: isAlone), agreed: true)
         }
         do {
-            let settings = try configuration.request.resolved()
-            return SettingsOffer(settings: settings, agreed: false, named: configuration.request.named)
+            return offer(try request.resolved(), agreed: false)
         } catch {
             throw StartFailure("\(error)", status: StartFailure.usage)
+        }
+    }
+
+    private func encryptionPolicy(_ session: Session, _ offer: SettingsOffer, _ ties: ClusterTies) async
+        -> EncryptionPolicy
+    {
+        let policy = EncryptionPolicy(
+            configuration, address: session.attachment.underlay.address,
+            isNew: !offer.agreed && !session.hasLostDatabase, ties: ties)
+        // A machine that has no peer yet may still end up in a VXLAN cluster.
+        guard offer.settings.isPlainVXLAN || !ties.knowsOthers else { return policy }
+        let device = configuration.device ?? offer.settings.deviceName
+        let isBoot = await session.worker.existingVTEPAddress(device) == nil
+        let (configuration, file) = (configuration, OptionsFile(besideDatabase: session.store.path))
+        return await Threads.run {
+            policy.consideringVXLAN(previous: file.read(), isBoot: isBoot) {
+                let named = try? NamedInterfaces(managesFirewalld: configuration.keepsRuntimeRules)
+                return named?.distinguish(device, from: configuration.instance.wireGuardDevice) ?? true
+            }
         }
     }
 
@@ -217,6 +248,9 @@ extension Launcher {
         gossipConfiguration.verify = { signature, bytes, publicKey in
             NodeIdentity.verify(signature, of: bytes, by: publicKey, clusterID: clusterID)
         }
+        gossipConfiguration.objection = { context.encryption.objection(to: $0, isCreating: $1)?.description }
+        gossipConfiguration.canEncrypt = context.encryption.hasWireGuard
+        gossipConfiguration.hasHadPeer = offer.agreed && session.hasLostDatabase || !state.flannelLeases.isEmpty
         gossipConfiguration.storedPaths = context.storedPaths.endpoints
         gossipConfiguration.movedPorts = context.storedPaths.movedPorts
         let previous = previousSelf(session, context, earlier: earlier)

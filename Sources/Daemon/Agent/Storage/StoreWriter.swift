@@ -82,8 +82,7 @@ actor StoreWriter {
         try KeysFile.write(bytes, backupRoster: backupRoster, in: stateDirectory)
     }
 
-    /// Saves the data plane's options, which only commands read. If the disk refuses them, commands infer them from the
-    /// kernel.
+    /// Saves the data plane's options. If the disk refuses them, commands infer them from the kernel.
     func save(_ options: DataplaneOptions) { try? OptionsFile(besideDatabase: path).write(options) }
 
     func readGuests() -> GuestReading { changeGuests(dryRun: true) { _ in }.file }

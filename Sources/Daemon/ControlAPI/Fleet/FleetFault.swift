@@ -37,7 +37,7 @@ package struct FleetFault: Hashable, Sendable {
     package static func fix(of problem: Problem, on row: MachineRow) -> Fix? {
         // This machine's doctor finds out whether a silent one is off.
         if row.isSelf || problem == .down { return .doctor }
-        if problem == .ignoresRules { return problem.fix }
+        if problem == .ignoresRules || problem == .unencrypted { return problem.fix }
         if problem == .conflict { return row.lease.map { .run("\(.leasectl) explain \($0.subnet)") } }
         return Fix.doctor.on(row.member.map { Fix.Peer($0) } ?? Fix.Peer(node: row.node))
     }

@@ -221,6 +221,11 @@ extension Problem {
     package static let publicIPMissing = Problem(
         "public-ip-missing", .report(47, .warning), "is called by other sites, but lacks --public-ip",
         fix: .byHand("give it `--public-ip`, with the address or name at which they call it"))
+    package static let unencrypted = Problem(
+        "unencrypted", .report(57, .warning), "sends unencrypted traffic, although nobody has chosen that",
+        fix: .byHand(
+            "in an encrypted cluster, run `feltd up --require-encryption` on it; otherwise its `status` names the step"),
+        hasCheck: false)
     package static let pathNAT = Problem(
         "path-nat", .form(of: .noPath), "is behind NAT, or its peer is, which VXLAN and plain routes cannot pass",
         fix: .byHand("`--backend wireguard` on all machines"), causes: [.unenforced])
@@ -465,7 +470,7 @@ extension Problem {
         .mtuDevice, .forwardDrop, .connectionsRefused, .ruleSkipped, .forwardLost, .checksumErrors, .ipv6Unusable,
         .ipv6Forward, .ipv6Bridge,
         .ipv6AcceptRA, .ipv6ForwardDrop, .ipv6Lost, .noPath, .publicIPMissing, .pathNAT, .pathDiverted, .peerSkipped,
-        .vxlanBlocked,
+        .unencrypted, .vxlanBlocked,
         .vxlanClosed, .wireGuardBlocked, .wireGuardClosed, .wireGuardSilent, .oneWay, .testPacketLost, .packetLoss,
         .mtuPath, .down, .unanswered, .daemonDown, .peerDaemonDown, .gossipBlocked, .udpBlocked, .containersStale,
         .containersCut, .containerRoute, .containerRPFilter, .containerDNS, .containerNameShadowed, .networkMissing,

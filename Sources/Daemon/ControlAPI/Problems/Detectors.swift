@@ -54,7 +54,7 @@ package enum Detectors {
         accessWaiting, split, gossipVersion, notSparing, overBudget,
         guestsUnserved, guestSuspended, clientOutdated, deviceMoved, deviceUnforwarded, deviceSilent, namesNotDiverted,
         namesSkipped, names, namesServiceShared, composePoolCovered, settingFatal, checksumErrors,
-        containersDisconnected, networkMTU, networkMasquerade,
+        containersDisconnected, networkMTU, networkMasquerade, unencrypted,
     ]
 
     // MARK: Membership
@@ -159,6 +159,7 @@ package enum Detectors {
     package static let connectionsRefused = Detector(
         .connectionsRefused, if: { $0.firewallProblems.contains(.connectionsRefused) })
     package static let ruleSkipped = Detector(.ruleSkipped, one: { $0.notes.first { $0.subject == .iptables } })
+    package static let unencrypted = Detector(.unencrypted, one: { $0.notes.first { $0.subject == .encryption } })
     package static let containersStale = Detector(.containersStale, all: { $0.strandedContainers })
     package static let containersDisconnected = Detector(.containersDisconnected, one: { $0.disconnectedContainers })
     package static let networkMTU = Detector(.networkMTU, one: { $0.oversizedNetwork })

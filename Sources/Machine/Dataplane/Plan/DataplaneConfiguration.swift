@@ -25,6 +25,8 @@ package struct DataplaneConfiguration: Hashable, Sendable {
     package var wireGuard: WireGuardOptions?
     /// Whether peers that can be reached only without encryption get no route.
     package var requiresEncryption = false
+    /// Whether containers keep VXLAN's MTU although the node offers WireGuard. Its routes then have the smaller one.
+    var keepsVXLANMTU = false
     /// --backend auto. See `Pairing`.
     package var isAutomatic = false
     /// See `NodeLink.declinesPlainRoutes`.
@@ -131,7 +133,9 @@ extension DataplaneConfiguration {
 
     /// The largest header of the tunnels that this node offers. With auto, a new kernel must not change it.
     private var largestOverhead: UInt32 {
-        isAutomatic ? WireGuardTunnel.overhead : tunnels.filter { $0.kind != .secondVXLAN }.map(\.overhead).max() ?? 0
+        if isAutomatic { return WireGuardTunnel.overhead }
+        let counted = tunnels.filter { $0.kind != .secondVXLAN && !($0.isEncrypted && keepsVXLANMTU) }
+        return counted.map(\.overhead).max() ?? 0
     }
 
     /// The largest packet of a pod that the underlay carries, in bytes.

@@ -17,18 +17,42 @@ package struct DataplaneOptions: Codable, Hashable, Sendable {
     package var requiresEncryption: Bool?
     /// True if the operator has named a backend other than auto.
     package var namesBackend: Bool?
+    /// True if the operator has given --backend auto, which allows cleartext in the LAN even in an encrypted cluster.
+    package var trustsLAN: Bool?
     /// True if the operator has given --no-plain-routes.
     package var declinesPlainRoutes: Bool?
+    /// True if the machine offers WireGuard in a VXLAN cluster because its address is public.
+    package var addsWireGuard: Bool?
+    /// True if it does not, because a rule of the owner's names the VXLAN device.
+    package var hasRuleForVXLAN: Bool?
 
     package init() {}
 
     package func isAutomatic(in settings: NetworkSettings) -> Bool {
-        settings.isAutomatic && settings.backend == .vxlan && namesBackend != true
+        settings.isAutomatic && settings.backend == .vxlan && (namesBackend != true || settings.encryption == .required)
+    }
+
+    package func requiresEncryption(in settings: NetworkSettings) -> Bool {
+        requiresEncryption == true || settings.encryption == .required && trustsLAN != true
+    }
+
+    fileprivate func addsWireGuard(in settings: NetworkSettings) -> Bool {
+        addsWireGuard == true && settings.isPlainVXLAN
+    }
+
+    /// Whether the node offers WireGuard to its peers. It can do so whatever the cluster's backend is.
+    /// - Parameter isSupported: whether the kernel has WireGuard. Only auto can do without it.
+    package func offersWireGuard(
+        in settings: NetworkSettings, isSupported: @autoclosure () -> Bool = WireGuardOptions.isSupported
+    ) -> Bool {
+        let isAsked = requiresEncryption != nil || requiresEncryption(in: settings) || addsWireGuard(in: settings)
+        return settings.backend == .wireGuard || isAsked && settings.backend.carriesPackets
+            || isAutomatic(in: settings) && isSupported()
     }
 
     /// The tunnels that the node may have beside the cluster's backend, even if its record lists none.
     package func extraTunnels(in settings: NetworkSettings?) -> [BackendKind] {
-        requiresEncryption != nil || settings?.isAutomatic == true ? [.wireGuard] : []
+        requiresEncryption != nil || addsWireGuard == true || settings?.isAutomatic == true ? [.wireGuard] : []
     }
 
     /// Infers the options from what a stopped feltd left in the kernel.
@@ -52,16 +76,20 @@ package struct DataplaneOptions: Codable, Hashable, Sendable {
     }
 }
 
+extension NetworkSettings {
+    /// Whether members that name no backend use VXLAN, and not auto.
+    package var isPlainVXLAN: Bool { backend == .vxlan && !isAutomatic }
+}
+
 extension DataplaneConfiguration {
     /// Sets whether a stopped node offers WireGuard. Its record alone does not tell: the stored record of a node without
     /// a subnet may be outdated or missing.
     /// - Parameter devices: the network's own.
     package mutating func restoreOffer(_ recorded: WireGuardOffer?, options: DataplaneOptions?, devices: [Link]) {
         let hasTraces = recorded != nil || devices.contains { $0.kind == WireGuardTunnel.deviceKind }
-        let isAsked = options.map { $0.requiresEncryption != nil } ?? hasTraces
-        let isChosen =
-            (options ?? DataplaneOptions()).isAutomatic(in: settings) && (hasTraces || WireGuardOptions.isSupported)
-        let isOffered = settings.backend == .wireGuard || isAsked && changesKernel || isChosen
+        var assumed = options ?? DataplaneOptions()
+        if options == nil, hasTraces { assumed.requiresEncryption = false }
+        let isOffered = assumed.offersWireGuard(in: settings, isSupported: hasTraces || WireGuardOptions.isSupported)
         // Without a record, gossip's usual port is the likeliest.
         wireGuard = isOffered ? WireGuardOptions(privateKey: [], port: recorded?.port ?? 8_473) : nil
     }
@@ -73,7 +101,8 @@ extension DataplaneConfiguration {
         learning = options.learning
         gbp = options.gbp
         udpChecksum = options.udpChecksum
-        requiresEncryption = options.requiresEncryption == true
+        requiresEncryption = options.requiresEncryption(in: settings)
+        keepsVXLANMTU = options.addsWireGuard(in: settings)
         isAutomatic = options.isAutomatic(in: settings)
         declinesPlainRoutes = options.declinesPlainRoutes == true
     }

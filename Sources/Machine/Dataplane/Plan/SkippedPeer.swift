@@ -26,7 +26,7 @@ package struct SkippedPeer: Hashable, Sendable, CustomStringConvertible {
         case sameMAC(MACAddress, as: NodeID)
         /// The same WireGuard key.
         case sameKey(as: NodeID)
-        /// The peer offers no encryption, and this node has --require-encryption.
+        /// The peer offers no encryption, and this node requires it.
         case notEncrypted
         /// --backend auto needs encryption for this peer, but WireGuard is missing. `isHere`: true if this machine's
         /// kernel lacks it, false if only the peer's does.
@@ -58,7 +58,7 @@ extension SkippedPeer.Reason: CustomStringConvertible {
         case .ownMAC(let mac): "its MAC address \(mac) is this node's own"
         case .sameMAC(let mac, let other): "its MAC address \(mac) is also that of node \(other.short)"
         case .sameKey(let other): "its WireGuard key is also that of node \(other.short)"
-        case .notEncrypted: "it offers no encryption, which --require-encryption demands"
+        case .notEncrypted: "it offers no encryption, which this machine requires"
         case .unprovenLink(let address):
             "it has not answered at \(address) on this link, and without WireGuard only a neighbour gets packets"
         case .cannotEncrypt(let isHere):

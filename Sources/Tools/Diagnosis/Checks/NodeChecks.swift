@@ -41,7 +41,7 @@ enum DaemonChecks {
 
     private static let joining =
         "paste here the line that `feltd up` prints on one of its machines, or `leasectl invite` if it has an admin"
-    private static let founding: Wording = "only on the first machine of a new one, run `\(.up) --backend auto`"
+    private static let founding: Wording = "only on the first machine of a new one, run `\(.up)`"
 
     /// The members refuse this node, or it has left them. That explains all else.
     static func outside(_ facts: Facts) -> Finding? {

@@ -28,22 +28,27 @@ struct FirewallSnapshot {
         }
         hidesFilter = tables?.lacksFilter == true && OtherFirewalls.guardsForwarding(family)
         if plan.mayUntrack || masquerades && !interfaces.otherBridgeNetworks.isEmpty {
-            allRules = try? readBothVariants(timeout: timeout)
+            allRules = try? present.rulesOfBothVariants(known: tables, timeout: timeout)
         }
         if plan.mayUntrack, allRules?.contains(where: \.needsTracking) == false {
             passesUntrackedPackets = !present.hasTables || !Self.rulesetNeedsTracking(family, timeout: timeout)
         }
     }
+}
 
-    private func readBothVariants(timeout: Duration?) throws(FirewallError) -> [IPTables.Rule] {
+extension OtherFirewalls {
+    /// - Parameter tables: the rules of one variant, if they have been read already.
+    func rulesOfBothVariants(known tables: IPTables? = nil, timeout: Duration? = nil) throws(FirewallError)
+        -> [IPTables.Rule]
+    {
         var rules: [IPTables.Rule] = []
-        let variants = [(present.hasIPTables, "nft"), (!OtherFirewalls.legacyTables(present.family).isEmpty, "legacy")]
+        let variants = [(hasIPTables, "nft"), (!Self.legacyTables(family).isEmpty, "legacy")]
         for case (true, let variant) in variants {
             if let tables, tables.isLegacy == (variant == "legacy") {
                 rules += tables.rules
             } else {
-                let command = ["\(present.family.keyword)tables-\(variant)-save"]
-                rules += IPTables(saved: try FirewallCommand.run(command, timeout: timeout), present.family).rules
+                let command = ["\(family.keyword)tables-\(variant)-save"]
+                rules += IPTables(saved: try FirewallCommand.run(command, timeout: timeout), family).rules
             }
         }
         return rules

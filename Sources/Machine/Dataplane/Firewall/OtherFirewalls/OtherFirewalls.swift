@@ -12,6 +12,8 @@ package struct OtherFirewalls: Hashable, Sendable {
     /// Whether the nftables variant of iptables has any table.
     var hasIPTables: Bool
 
+    static let iptablesNames = ["filter", "raw", "mangle", "nat"]
+
     /// Asks the kernel, and needs no nft.
     init(_ family: IPFamily = .v4) {
         self.family = family
@@ -19,9 +21,7 @@ package struct OtherFirewalls: Hashable, Sendable {
         let hasFilter = tables.contains { $0.family == family.number && ["filter", "raw"].contains($0.name) }
         usesTables = !Self.legacyTables(family).isEmpty || hasFilter && Self.mayUseIPTables(family)
         hasFirewalld = tables.contains(where: \.isOfFirewalld)
-        hasIPTables = tables.contains {
-            $0.family == family.number && ["filter", "raw", "mangle", "nat"].contains($0.name)
-        }
+        hasIPTables = tables.contains { $0.family == family.number && Self.iptablesNames.contains($0.name) }
         hasTables = !tables.isEmpty
     }
 

@@ -218,6 +218,9 @@ struct Newcomer {
         let warnings = (failures + warnings).map { "\nWarning: \($0)" }.joined()
         let lease = (status.lease?.description ?? "none") + (status.pool.ipv6Subnet.map { " (IPv6: \($0))" } ?? "")
         let encryption = status.dataplane.encryption.map { "\nEncryption: \($0)." } ?? ""
+        let port = status.dataplane.wireGuardPort.map {
+            "\nWireGuard uses UDP port \($0); open it as well as \(settings.bindPort)."
+        }
         let dnsmasq = (status.names == nil ? nil : Dnsmasq.problem).map {
             "\nNote: \($0), so containers' names do not resolve here; \(Dnsmasq.advice), then run `feltd up` again"
         }
@@ -228,7 +231,7 @@ struct Newcomer {
         let nextSteps = [invitation.text(hidingToken: hidesToken), containerStep(status)].compactMap(\.self)
         return """
             \(status.node) has the subnet \(lease)\(reach.clause).\(reach.exceptions)\(given ?? "")\(encryption)\
-            \(warnings)\(notes)\(dnsmasq ?? "")\(nextSteps.map { "\n\n" + $0 }.joined())
+            \(port ?? "")\(warnings)\(notes)\(dnsmasq ?? "")\(nextSteps.map { "\n\n" + $0 }.joined())
             """
     }
 

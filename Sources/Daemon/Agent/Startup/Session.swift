@@ -77,7 +77,7 @@ extension Launcher {
             seeds: seeds, vtepMAC: vtepMAC, wireGuardKey: WireGuardKey(identity: identity),
             clientKey: WireGuardKey(forClientsOf: identity),
             wireGuardPort: hiddenPort ?? configuration.wireGuardPort,
-            sharesPort: hiddenPort != nil, hasNewIdentity: isAnother,
+            sharesPort: hiddenPort != nil && TrafficRules.mayRewritePackets, hasNewIdentity: isAnother,
             firstRecord: firstRecord(
                 identity, own, session, settings.settings, vtepMAC, fingerprint, sequence: published,
                 security: keyRing.flatMap { keyRing in

@@ -39,6 +39,9 @@ package struct TableDraft {
         add(NFT_MSG_NEWTABLE, [])
     }
 
+    /// Removes the table again, so that writing the draft only tries its contents.
+    package mutating func discard() { add(NFT_MSG_DELTABLE, []) }
+
     /// Removes the rules of a chain that the table has.
     package mutating func flushChain(_ name: String) { add(NFT_MSG_DELRULE, [.text(NFTA_RULE_CHAIN, name)]) }
 

@@ -1,5 +1,6 @@
 internal import Addressing
 internal import Netlink
+internal import POSIX
 internal import Synchronization
 
 /// Keeps the table of `TrafficRules` in place, whatever nft does.
@@ -233,6 +234,23 @@ final class TableRescue: Sendable {
 }
 
 extension TrafficRules {
+    /// Whether the kernel takes rules that change packets, which a shared port needs. Since Linux 7.1, it takes none in
+    /// a user namespace.
+    package static var mayRewritePackets: Bool {
+        // The initial user namespace maps every ID. It is spared the trial, which would delay each start.
+        if (try? Files.read("/proc/self/uid_map"))?.contains("4294967295".utf8) == true { return true }
+        var draft = TableDraft(FirewallTable(family: FirewallTable.ipv4, name: "felt-test"), replaces: false)
+        do {
+            try draft.addChain("test", hook: nil)
+            try draft.addRule("udp sport set 1", to: "test", comment: "test")
+            draft.discard()
+            try draft.write()
+            return true
+        } catch {
+            return error.part?.rewritesPackets != true
+        }
+    }
+
     fileprivate var unpaired: TrafficRules {
         var rules = self
         rules.filter?.pairsSenders = false

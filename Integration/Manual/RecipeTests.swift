@@ -244,7 +244,7 @@ extension Integration {
         /// Machines in one cluster, each with Docker's network `felt`.
         private func cluster(_ names: [String], in lab: Lab) async throws -> [InstalledMachine] {
             var machines: [InstalledMachine] = []
-            var command = "feltd up --backend auto"
+            var command = "feltd up"
             for (name, node) in zip(names, lab.nodes) {
                 let machine = try await InstalledMachine(name, on: node, home: lab.folder)
                 command = "echo \(try joinToken(in: machine.paste(command))) | feltd up --join -"

@@ -18,8 +18,8 @@ import Testing
         private(set) var committed: [UInt64] = []
         private(set) var messages: [String] = []
 
-        init(mayPublish: Bool = true, revocations: Set<Revocation> = []) {
-            keeper = StoreKeeper(own: OwnState(nodeID: NodeID(bits: 1)), revocations: revocations)
+        init(mayPublish: Bool = true, revocations: Set<Revocation> = [], hasPeers: Bool = true) {
+            keeper = StoreKeeper(own: OwnState(nodeID: NodeID(bits: 1)), revocations: revocations, hasPeers: hasPeers)
             if mayPublish { give(.mayPublish) }
         }
 
@@ -63,6 +63,13 @@ import Testing
 
     private static func event(_ number: Int) -> JournalEvent {
         JournalEvent(kind: "claimed", json: "\(number)", bootSeconds: UInt64(number))
+    }
+
+    @Test func `a machine's first peer is written at once, and later ones in batches`() {
+        var bench = Bench(hasPeers: false)
+        bench.give(.peersChanged([NodeID(bits: 2)]))
+        bench.give(.peersChanged([NodeID(bits: 3)]))
+        #expect(bench.batches.map(\.peers) == [[NodeID(bits: 2)]])
     }
 
     @Test func `a flapping peer gets six entries an hour and then its last state, and hides no other outage`() {

@@ -78,7 +78,9 @@ actor Daemon {
         self.writeFailure = writeFailure
         self.gossip = gossip
         nodeID = gossip.nodeID
-        storeKeeper = StoreKeeper(own: own, revocations: context.storedRevocations, absent: context.storedAbsences)
+        storeKeeper = StoreKeeper(
+            own: own, revocations: context.storedRevocations, absent: context.storedAbsences,
+            hasPeers: !context.unverified.isEmpty)
         routing = Routing(
             context.routingOptions, attachment: attachment,
             inheriting: context.inheritance(over: attachment.underlay, guests: guests, isManaged: gossip.isManaged),

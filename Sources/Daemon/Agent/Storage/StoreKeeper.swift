@@ -73,6 +73,7 @@ struct StoreKeeper: Sendable {
     private var retriesOwnAt: Instant?
 
     private var changedPeers: Set<NodeID> = []
+    private var hasPeers: Bool
     /// Events that are not on the disk yet, except for those that are being written. Oldest first.
     private(set) var events: [JournalEvent] = []
     private var outages: OutageLog
@@ -93,8 +94,10 @@ struct StoreKeeper: Sendable {
 
     /// - Parameter revocations: those that the store holds.
     /// - Parameter absent: the peers that are absent according to the store.
-    init(own: OwnState, revocations: Set<Revocation> = [], absent: Set<NodeID> = []) {
+    /// - Parameter hasPeers: whether the store holds any peer.
+    init(own: OwnState, revocations: Set<Revocation> = [], absent: Set<NodeID> = [], hasPeers: Bool = true) {
         self.own = own
+        self.hasPeers = hasPeers
         storedRevocations = revocations
         storedAbsences = absent
         outages = OutageLog(down: absent)
@@ -155,7 +158,9 @@ struct StoreKeeper: Sendable {
             fail(problem, now)
         case .peersChanged(let peers):
             changedPeers.formUnion(peers)
-            plan(now + Self.batchTime)
+            // The first peer does not wait: without it, the next start could still change the machine's mode.
+            plan(hasPeers ? now + Self.batchTime : now)
+            hasPeers = true
         case .revocationsChanged(let standing):
             revocations = standing
             plan(now)

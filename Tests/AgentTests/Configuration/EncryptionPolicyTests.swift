@@ -106,6 +106,11 @@ import Testing
         #expect(offersWireGuard(machine, previous: held))
     }
 
+    @Test(arguments: [["allow-from": ["192.168.1.0/24"]], ["no-tunnel-filter": ["true"]]] as [[Setting: [String]]])
+    func `a public machine that admits other sources stays on VXLAN`(flags: [Setting: [String]]) throws {
+        #expect(!offersWireGuard(try policy(flags, isNew: false)))
+    }
+
     @Test func `a later rule does not take a public machine back to cleartext`() throws {
         let machine = try policy(isNew: false)
         let offering = machine.consideringVXLAN(previous: nil, isBoot: false) { false }.options

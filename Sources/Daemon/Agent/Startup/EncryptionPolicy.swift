@@ -38,6 +38,9 @@ struct EncryptionPolicy: Sendable {
     /// Whether VXLAN would expose the traffic, although the operator has not chosen VXLAN.
     private var isExposed: Bool { isPublic && !configuration.namesBackend && !configuration.requiresEncryption }
 
+    /// Whether VXLAN may bring packets from addresses outside the cluster. WireGuard would drop them.
+    private var admitsOtherSources: Bool { !configuration.allowedSources.isEmpty || !configuration.filtersTunnels }
+
     /// Returns the policy for a machine whose cluster uses, or may use, plain VXLAN.
     /// - Parameters:
     ///   - previous: the options of the last start.
@@ -46,11 +49,12 @@ struct EncryptionPolicy: Sendable {
     func consideringVXLAN(previous: DataplaneOptions?, isBoot: Bool, hasRule: () -> Bool) -> EncryptionPolicy {
         guard isExposed, hasWireGuard, !configuration.isObserver else { return self }
         var policy = self
-        if previous?.addsWireGuard != true, isBoot && previous?.hasRuleForVXLAN == true || hasRule() {
-            policy.options.hasRuleForVXLAN = true
-        } else {
-            policy.options.addsWireGuard = true
+        if previous?.addsWireGuard != true {
+            if admitsOtherSources { return self }
+            let mayHaveLateRule = isBoot && previous?.hasRuleForVXLAN == true
+            if mayHaveLateRule || hasRule() { policy.options.hasRuleForVXLAN = true }
         }
+        if policy.options.hasRuleForVXLAN != true { policy.options.addsWireGuard = true }
         return policy
     }
 
@@ -96,6 +100,9 @@ struct EncryptionPolicy: Sendable {
         let step =
             if configuration.isObserver {
                 "an observer cannot use WireGuard; run `feltd up --unset observer`"
+            } else if hasWireGuard, admitsOtherSources {
+                "WireGuard would not carry the addresses that --allow-from or --no-tunnel-filter admits; if no other "
+                    + "machine passes those on, run `feltd up --backend wireguard`"
             } else if hasWireGuard {
                 "a firewall rule names \(device), or the rules cannot be read; let them cover "
                     + "\(configuration.instance.wireGuardDevice) too, and run `feltd up --backend wireguard`"

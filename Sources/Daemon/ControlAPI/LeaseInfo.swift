@@ -12,6 +12,8 @@ package struct LeaseInfo: Codable, Hashable, Sendable {
     package var backend: BackendName
     /// True if the node chooses a tunnel for each peer (--backend auto). `backend` is only its last resort then.
     package var automatic: Bool?
+    /// True if the node belongs to an encrypted cluster, and uses only WireGuard.
+    package var encrypted: Bool?
     /// The MAC address of the node's VXLAN device. Nil unless the backend is vxlan.
     package var vtepMAC: MACAddress?
     /// The owner as a peer of this node's WireGuard device. Nil unless both nodes offer WireGuard.
@@ -30,7 +32,7 @@ package struct LeaseInfo: Codable, Hashable, Sendable {
     @ExplicitNull package var lastSeenSeconds: Double?
 
     private enum CodingKeys: String, CodingKey {
-        case subnet, ipv6Subnet, node, nodeID, publicIP, backend, automatic, vtepMAC, wireGuard, path
+        case subnet, ipv6Subnet, node, nodeID, publicIP, backend, automatic, encrypted, vtepMAC, wireGuard, path
         case leaseClass = "class"
         case liveness
         case isSelf = "self"
@@ -61,7 +63,7 @@ package struct LeaseInfo: Codable, Hashable, Sendable {
     }
 
     /// The backend as the operator chose it.
-    package var chosenBackend: BackendName { automatic == true ? .automatic : backend }
+    package var chosenBackend: BackendName { backend.chosen(automatic: automatic, encrypted: encrypted) }
 
     /// The machine to which packets for the subnet leave: behind NAT a router, or a relay.
     package var nextHop: AnyIPAddress {

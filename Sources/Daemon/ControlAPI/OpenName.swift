@@ -49,6 +49,12 @@ package struct BackendName: OpenName {
     package static let automatic = BackendName(rawValue: "auto")
     /// The node does not know its cluster's settings yet.
     package static let unsettled = BackendName(rawValue: "unsettled")
+
+    /// The name that views show for a node with this backend and these marks.
+    func chosen(automatic: Bool?, encrypted: Bool?) -> BackendName {
+        if encrypted == true { return .wireGuard }
+        return automatic == true ? .automatic : self
+    }
 }
 
 /// The class of a claim.

@@ -19,7 +19,9 @@ extension StatusInfo {
     }
 
     /// The backend as the operator chose it. `backend` is vxlan in a cluster that was made with auto or WireGuard.
-    package var chosenBackend: BackendName { dataplane.automatic == true ? .automatic : backend }
+    package var chosenBackend: BackendName {
+        backend.chosen(automatic: dataplane.automatic, encrypted: dataplane.encrypted)
+    }
 }
 
 extension StatusInfo.Peers {

@@ -109,6 +109,8 @@ package struct StatusInfo: Codable, Hashable, Sendable {
         package var encryption: String?
         /// Whether the node chooses a tunnel for each peer (--backend auto).
         package var automatic: Bool?
+        /// True if the node belongs to an encrypted cluster, and uses only WireGuard.
+        package var encrypted: Bool?
         /// WireGuard's UDP port. Nil unless WireGuard has a port of its own.
         package var wireGuardPort: UInt16?
         /// The protocols for which feltd reports `forward-drop`: "tcp", "udp". Nil if there are none.

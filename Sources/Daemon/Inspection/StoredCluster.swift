@@ -46,6 +46,7 @@ package struct StoredCluster {
             seq: record?.version.sequence ?? 0, claimEpoch: claimant.claim.epoch, tenure: claimant.claim.tenure,
             heldSeconds: isSelf ? state.own.map { Int(clamping: $0.tenureSeconds) } : nil)
         if record?.tunnels.contains(where: { $0.kind == .automatic }) == true { info.automatic = true }
+        if let record, state.settings?.isEncrypted(for: record) == true { info.encrypted = true }
         if record?.hasIPv6 == true { info.ipv6Subnet = ipv6Pool?.subnet(beside: claimant.claim.subnet) }
         return info
     }

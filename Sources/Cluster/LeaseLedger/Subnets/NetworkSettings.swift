@@ -56,6 +56,11 @@ package struct NetworkSettings: Hashable, Sendable {
 
     package var isEncrypted: Bool { encryption != .optional }
 
+    /// Whether the cluster is encrypted, and this member allows no cleartext.
+    package func isEncrypted(for member: NodeRecord) -> Bool {
+        isEncrypted && member.tunnels.contains(.automatic(requiresEncryption: true))
+    }
+
     /// The same settings for a new encrypted cluster. It has auto's mark too, with which 0.5.1 can join it.
     package var encrypted: NetworkSettings {
         var settings = self

@@ -211,6 +211,7 @@ struct ClusterView: Sendable {
                 info.wireGuard = record.wireGuard.flatMap { tunnels[$0.publicKey] }
                 info.path = paths.path(to: claimant.nodeID)
                 if record.tunnels.contains(where: { $0.kind == .automatic }) { info.automatic = true }
+                if gossip.settings?.isEncrypted(for: record) == true { info.encrypted = true }
                 if record.hasIPv6 { info.ipv6Subnet = ipv6Pool?.subnet(beside: claimant.claim.subnet) }
                 return info
             },
@@ -408,6 +409,7 @@ struct ClusterView: Sendable {
         }
         info.encryption = report?.plan?.encryption
         info.automatic = report?.plan?.configuration.isAutomatic
+        if let own = gossip.ledger?.own, gossip.settings?.isEncrypted(for: own) == true { info.encrypted = true }
         if !readings.cutProtocols.isEmpty { info.cutProtocols = readings.cutProtocols }
         return info
     }

@@ -31,7 +31,7 @@ package struct UplinkInfo: Codable, Hashable, Sendable {
         package var words: String {
             switch self {
             case .noWireGuard: "this machine does not use WireGuard"
-            case .wireGuardPort: "with --wireguard-port, WireGuard needs keepalives of its own"
+            case .wireGuardPort: "on a separate port, as with --wireguard-port, WireGuard needs keepalives of its own"
             case .noCandidate: "no member beyond this LAN can be its contact"
             default: "no member that can be its contact answers"
             }

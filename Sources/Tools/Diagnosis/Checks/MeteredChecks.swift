@@ -8,7 +8,12 @@ enum MeteredChecks {
         let fix: Fix =
             switch obstacle {
             case .noWireGuard: .run("\(.up) --backend wireguard", note: "on all machines, with Linux 5.6 or later")
-            case .wireGuardPort: .byHand("remove wireguard-port from this machine's settings, and restart feltd")
+            case .wireGuardPort:
+                .byHand(
+                    """
+                    remove wireguard-port from this machine's settings, and restart feltd; since Linux 7.1, an \
+                    unprivileged container always needs a separate port
+                    """)
             default:
                 .byHand(
                     """

@@ -10,6 +10,7 @@ import Testing
     private final class Pair {
         /// Whether the plain route from a node drops this packet.
         var drops: (KernelProbe, _ from: Int) -> Bool = { _, _ in false }
+        var hasSockets = true
         private var choosers: [LaneChooser]
         private var now = Instant.zero
 
@@ -41,6 +42,7 @@ import Testing
             for effect in choosers[node].handle(input, at: now) {
                 switch effect {
                 case .send(let probe, _, let endpoint): feed(1 - node, .received(probe, from: endpoint))
+                case .sendToKernel(let probe) where !hasSockets: feed(node, .notSent(probe))
                 case .sendToKernel(let probe): if !drops(probe, node) { feed(node, .answered(probe, lane: nil)) }
                 case .changed: break
                 }
@@ -59,6 +61,16 @@ import Testing
             }
             #expect(pair.run(seconds: 20) == [!isFiltered, !isFiltered])
         }
+    }
+
+    @Test func `probes that cannot be sent neither end a plain route nor prove one`() throws {
+        let pair = try Pair(hasIPv6: false)
+        pair.hasSockets = false
+        #expect(pair.run(seconds: 60) == [false, false])
+        pair.hasSockets = true
+        #expect(pair.run(seconds: 20) == [true, true])
+        pair.hasSockets = false
+        #expect(pair.run(seconds: 60) == [true, true])
     }
 
     @Test func `a pair that sends no IPv6 on the plain route needs no proof for it`() throws {

@@ -14,6 +14,8 @@ package struct PlainRouteProof: Sendable {
         /// Test the route to one peer now, or to all.
         case retest(NodeID?)
         case answered(KernelProbe)
+        /// This machine had no socket for the probe. That says nothing about the route.
+        case notSent(KernelProbe)
         case tick
     }
 
@@ -57,6 +59,7 @@ package struct PlainRouteProof: Sendable {
             for (node, target) in targets where peers[node] == nil { peers[node] = Peer(target: target, due: now) }
         case .retest(let node): for node in node.map({ [$0] }) ?? Array(peers.keys) { reschedule(node, now) }
         case .answered(let probe): accept(probe, now)
+        case .notSent(let probe): if verdict(for: probe.node) == true { peers[probe.node]?.attempts = 0 }
         case .tick:
             let due = peers.filter { $0.value.due <= now }.map { ($0.value.due, $0.key) }.sorted { $0 < $1 }
             for (_, node) in due where budget.spend(at: now) { attempt(node, now) }

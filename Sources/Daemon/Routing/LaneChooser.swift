@@ -31,6 +31,7 @@ struct LaneChooser: Sendable {
         /// The peer's kernel has answered. `lane`: the state that corresponds to the interface on which the answer
         /// arrived. Nil if unknown.
         case answered(KernelProbe, lane: PlainRouteState?)
+        case notSent(KernelProbe)
         case tick
     }
 
@@ -92,6 +93,7 @@ struct LaneChooser: Sendable {
             }
         case .answered(let probe, _) where probe.expires: feedProof(.answered(probe), now)
         case .answered(let probe, let lane): if let lane { feedSurvey(.answered(probe, lane: lane), now) }
+        case .notSent(let probe): feedProof(.notSent(probe), now)
         case .tick:
             feedProof(.tick, now)
             feedTrial(.tick, now)

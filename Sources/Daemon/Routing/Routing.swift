@@ -134,6 +134,7 @@ package struct Routing: Sendable {
         case .session(let session, let node): review(session, with: node, moment)
         case .probe(let probe, let source): receive(probe, from: source, moment)
         case .kernelAnswer(let probe, let answer): receive(answer, to: probe, moment)
+        case .kernelProbeNotSent(let probe): feedLanes(.notSent(probe), moment)
         case .heard(let node, let source): feedUnderlayTrial(.heard(node, from: source), moment)
         case .resolved(let node, let addresses): resolved(node, addresses, moment)
         case .namePort(let port):

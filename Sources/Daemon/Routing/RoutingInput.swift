@@ -82,6 +82,8 @@ extension Routing {
         case session(TunnelSession, with: NodeID)
         case probe(Probe, from: Endpoint)
         case kernelAnswer(KernelProbe, KernelAnswer)
+        /// No socket could be opened for the probe.
+        case kernelProbeNotSent(KernelProbe)
         /// A gossip message has arrived from this peer. Needed only while `isTryingUnderlay`.
         case heard(NodeID, from: Endpoint)
         /// The result of `resolve`. Empty if the name has no address now.

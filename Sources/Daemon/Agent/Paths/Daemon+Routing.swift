@@ -37,7 +37,8 @@ extension Daemon {
         case .placeProbeSocket: placeProbeSocket()
         case .sendProbe(let probe, let endpoint): probeSocket?.send(probe, to: endpoint)
         case .sendKernelProbe(let probe, let source, let device):
-            guard let socket = KernelProbeSocket(sending: probe, from: source, through: device) else { return }
+            guard let socket = KernelProbeSocket(for: probe) else { return feedRouting(.kernelProbeNotSent(probe)) }
+            guard socket.send(from: source, through: device) else { return }
             Task { [weak self] in
                 if let answer = await socket.answer() { await self?.feedRouting(.kernelAnswer(probe, answer)) }
             }
@@ -110,7 +111,7 @@ extension Daemon {
         guard probeSocket?.endpoint != wanted || checksAddress else { return }
         let address = wanted.address.isUnspecified ? nil : wanted.address.v4
         // The underlay's address is gossip's.
-        let isUsable = address.map { $0 != routing.reconciler.underlay.address.v4 && PathEnd.isOwnAddress($0) } ?? true
+        let isUsable = address.map { $0 != routing.reconciler.underlay.address.v4 && !PathEnd.lacksAddress($0) } ?? true
         guard probeSocket?.endpoint != wanted || !isUsable else { return }
         // The previous socket has to be closed first, because it may have the port.
         probeSocket = nil

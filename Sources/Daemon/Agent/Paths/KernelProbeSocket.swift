@@ -13,14 +13,19 @@ final class KernelProbeSocket: Sendable {
     /// Together less than the second after which TCP repeats its SYN.
     private static let waits: [Duration] = [1, 4, 25, 120, 400].map { .milliseconds($0) }
 
-    /// Opens a socket and sends the probe. Fails if the packet cannot be sent.
-    /// - Parameter device: the interface that it must leave by. Nil if the routes decide.
-    init?(sending probe: KernelProbe, from source: AnyIPAddress, through device: Int32?) {
+    /// Opens a socket for a probe. Fails if the process or the machine is out of files or memory.
+    init?(for probe: KernelProbe) {
         let type = probe.kind == .tcp ? SOCK_STREAM : SOCK_DGRAM
-        let number = Socket.open(source.family.number, type, isBlocking: false)
+        let number = Socket.open(probe.destination.address.family.number, type, isBlocking: false)
         guard number >= 0 else { return nil }
         descriptor = Descriptor(owning: number)
         self.probe = probe
+    }
+
+    /// Sends the probe, and returns whether the kernel has taken it.
+    /// - Parameter device: the interface that it must leave by. Nil if the routes decide.
+    func send(from source: AnyIPAddress, through device: Int32?) -> Bool {
+        let number = descriptor.number
         func set(_ option: Int32, _ value: Int32) { Socket.set(number, IPPROTO_IP, option, value) }
         if source.family == .v6 {
             // No interface has the source.
@@ -35,14 +40,13 @@ final class KernelProbeSocket: Sendable {
             if let device { set(IP_UNICAST_IF, device.bigEndian) }
         }
         guard SocketAddress(Endpoint(address: source, port: 0)).withPointer({ bind(number, $0, $1) }) == 0 else {
-            return nil
+            return false
         }
-        let isSent = SocketAddress(probe.destination).withPointer { address, length in
+        return SocketAddress(probe.destination).withPointer { address, length in
             probe.kind == .tcp
                 ? connect(number, address, length) == 0 || errno == EINPROGRESS
                 : sendto(number, nil, 0, 0, address, length) == 0
         }
-        guard isSent else { return nil }
     }
 
     /// Waits for the ICMP error that answers the probe. Returns nil if none arrives in time.

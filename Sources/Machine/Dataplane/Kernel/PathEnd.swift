@@ -34,9 +34,10 @@ package struct PathEnd: Sendable {
         isDiverted = !lacksRoute
     }
 
-    package static func isOwnAddress(_ address: IPv4Address) -> Bool {
+    /// Whether no interface has the address. False if the addresses cannot be read.
+    package static func lacksAddress(_ address: IPv4Address) -> Bool {
         var socket = try? NetlinkSocket()
-        return (try? socket?.addresses())?.contains { $0.address.v4 == address } == true
+        return (try? socket?.addresses())?.contains { $0.address.v4 == address } == false
     }
 
     /// The IPv4 routes of all Felt networks.

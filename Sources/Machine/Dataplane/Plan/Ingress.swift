@@ -41,6 +41,10 @@ package struct Ingress: Hashable, Sendable {
 
     package var devices: [String] { tunnels.compactMap(\.device) }
 
+    /// Whether packets in the network's name are checked on every interface, whatever their destination. Other nodes
+    /// check only those for containers: a member's answers to an observer arrive without a tunnel.
+    var checksAllSources: Bool { refusesCleartext || isAutomatic }
+
     /// The UDP ports to which peers send their packets.
     package var ports: [UInt16] { tunnels.compactMap(\.port).reduce([]) { $0.contains($1) ? $0 : $0 + [$1] } }
 

@@ -185,7 +185,7 @@ package struct PacketFilter: Hashable, Sendable {
             return "iifname \(device.asInterface) \(admitsOnlyMembers ? "goto \(chain)" : "accept")"
         }
         all.append("\(ip) daddr \(network) goto untunnelled")
-        all += (ingress.isFenced ? [network] : own).map {
+        all += (ingress.checksAllSources ? [network] : own).map {
             "\(ip) saddr \($0.quickMatch()) goto untunnelled"
         }
 
@@ -261,7 +261,7 @@ package struct PacketFilter: Hashable, Sendable {
             rules.append("oifname \(name) \(ip) daddr \(overlap.lan) accept")
             rules.append("iifname \(name) \(ip) saddr \(overlap.lan) \(ip) daddr != \(network) accept")
         }
-        let sides = ingress.isFenced ? ["daddr", "saddr"] : ["daddr"]
+        let sides = ingress.checksAllSources ? ["daddr", "saddr"] : ["daddr"]
         for name in interfaces.lateUplinks + interfaces.stackedExits {
             rules += sides.map { "iifname \(name.asInterface) \(ip) \($0) \(network) goto outside" }
         }

@@ -20,9 +20,9 @@ import Testing
     }
 
     private func offersWireGuard(
-        _ policy: EncryptionPolicy, previous: DataplaneOptions? = nil, isBoot: Bool = false, hasRule: Bool = false
+        _ policy: EncryptionPolicy, previous: DataplaneOptions? = nil, isBoot: Bool = false, isObstructed: Bool = false
     ) -> Bool {
-        policy.consideringVXLAN(previous: previous, isBoot: isBoot) { hasRule }.options
+        policy.consideringVXLAN(previous: previous, isBoot: isBoot) { isObstructed }.options
             .offersWireGuard(in: vxlan, isSupported: policy.hasWireGuard)
     }
 
@@ -100,7 +100,7 @@ import Testing
     @Test func `the owner's rule keeps a public machine on VXLAN, even if it is loaded late at a boot`() throws {
         let machine = try policy(isNew: false)
         #expect(offersWireGuard(machine))
-        #expect(!offersWireGuard(machine, hasRule: true))
+        #expect(!offersWireGuard(machine, isObstructed: true))
         let held = machine.consideringVXLAN(previous: nil, isBoot: false) { true }.options
         #expect(!offersWireGuard(machine, previous: held, isBoot: true))
         #expect(offersWireGuard(machine, previous: held))
@@ -114,6 +114,6 @@ import Testing
     @Test func `a later rule does not take a public machine back to cleartext`() throws {
         let machine = try policy(isNew: false)
         let offering = machine.consideringVXLAN(previous: nil, isBoot: false) { false }.options
-        #expect(offersWireGuard(machine, previous: offering, hasRule: true))
+        #expect(offersWireGuard(machine, previous: offering, isObstructed: true))
     }
 }

@@ -45,16 +45,16 @@ struct EncryptionPolicy: Sendable {
     /// - Parameters:
     ///   - previous: the options of the last start.
     ///   - isBoot: whether the machine has just booted, so that the owner's rules may not be loaded yet.
-    ///   - hasRule: whether a rule of the owner's names the VXLAN device. WireGuard's packets would miss it.
-    func consideringVXLAN(previous: DataplaneOptions?, isBoot: Bool, hasRule: () -> Bool) -> EncryptionPolicy {
+    ///   - isObstructed: whether WireGuard would do harm, for example by missing an owner's rule for the VXLAN device.
+    func consideringVXLAN(previous: DataplaneOptions?, isBoot: Bool, isObstructed: () -> Bool) -> EncryptionPolicy {
         guard isExposed, hasWireGuard, !configuration.isObserver else { return self }
         var policy = self
         if previous?.addsWireGuard != true {
             if admitsOtherSources { return self }
-            let mayHaveLateRule = isBoot && previous?.hasRuleForVXLAN == true
-            if mayHaveLateRule || hasRule() { policy.options.hasRuleForVXLAN = true }
+            let wasObstructed = isBoot && previous?.isWireGuardObstructed == true
+            if wasObstructed || isObstructed() { policy.options.isWireGuardObstructed = true }
         }
-        if policy.options.hasRuleForVXLAN != true { policy.options.addsWireGuard = true }
+        if policy.options.isWireGuardObstructed != true { policy.options.addsWireGuard = true }
         return policy
     }
 
@@ -97,6 +97,7 @@ struct EncryptionPolicy: Sendable {
         }
         guard isExposed, settings.isPlainVXLAN, options.addsWireGuard != true else { return nil }
         let device = plan.configuration.deviceName
+        let wireGuard = configuration.instance.wireGuardDevice
         let step =
             if configuration.isObserver {
                 "an observer cannot use WireGuard; run `feltd up --unset observer`"
@@ -104,8 +105,8 @@ struct EncryptionPolicy: Sendable {
                 "WireGuard would not carry the addresses that --allow-from or --no-tunnel-filter admits; if no other "
                     + "machine passes those on, run `feltd up --backend wireguard`"
             } else if hasWireGuard {
-                "a firewall rule names \(device), or the rules cannot be read; let them cover "
-                    + "\(configuration.instance.wireGuardDevice) too, and run `feltd up --backend wireguard`"
+                "a firewall rule names \(device), nft cannot read the rules, or another program has \(wireGuard); let "
+                    + "the rules cover \(wireGuard) too, and run `feltd up --backend wireguard`"
             } else {
                 "the kernel has no WireGuard; run `modprobe wireguard` and restart feltd"
             }

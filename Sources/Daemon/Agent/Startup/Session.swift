@@ -2,6 +2,7 @@ internal import Access
 internal import Addressing
 internal import ControlAPI
 internal import Dataplane
+internal import Glibc
 internal import Gossip
 internal import Inspection
 internal import LeaseLedger
@@ -170,11 +171,15 @@ extension Launcher {
         guard offer.settings.isPlainVXLAN || !ties.knowsOthers else { return policy }
         let device = configuration.device ?? offer.settings.deviceName
         let isBoot = await session.worker.existingVTEPAddress(device) == nil
+        let wireGuardDevice = configuration.instance.wireGuardDevice
+        let isTaken = session.state.own?.record?.record.wireGuard == nil && if_nametoindex(wireGuardDevice) != 0
         let (configuration, file) = (configuration, OptionsFile(besideDatabase: session.store.path))
         return await Threads.run {
             policy.consideringVXLAN(previous: file.read(), isBoot: isBoot) {
+                // Without nft, WireGuard would need port 51820, which a VPN may have.
+                guard !isTaken, FirewallCommand.isAvailable else { return true }
                 let named = try? NamedInterfaces(managesFirewalld: configuration.keepsRuntimeRules)
-                return named?.distinguish(device, from: configuration.instance.wireGuardDevice) ?? true
+                return named?.distinguish(device, from: wireGuardDevice) ?? true
             }
         }
     }

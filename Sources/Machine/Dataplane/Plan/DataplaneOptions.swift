@@ -23,8 +23,8 @@ package struct DataplaneOptions: Codable, Hashable, Sendable {
     package var declinesPlainRoutes: Bool?
     /// True if the machine offers WireGuard in a VXLAN cluster because its address is public.
     package var addsWireGuard: Bool?
-    /// True if it does not, because a rule of the owner's names the VXLAN device.
-    package var hasRuleForVXLAN: Bool?
+    /// True if it does not, because something on the machine is in the way, such as a rule for the VXLAN device.
+    package var isWireGuardObstructed: Bool?
 
     package init() {}
 

@@ -4,6 +4,7 @@ internal import Netlink
 /// The interfaces that other programs' firewall rules name, including patterns such as `flannel+` and `flannel.*`.
 package struct NamedInterfaces {
     private var patterns: [Substring] = []
+    private var namesVXLANKind = false
 
     /// Reads the rules of iptables and nftables.
     /// - Parameter managesFirewalld: whether feltd may put its own devices into firewalld's zones.
@@ -24,16 +25,18 @@ package struct NamedInterfaces {
         for listing in ("\n" + ruleset).split(separator: "\ntable ") {
             // Every word counts, because sets, maps and hooks name interfaces too.
             let words = listing.split { $0.isWhitespace || "\",{}".contains($0) }
-            guard words.count > 2 else { continue }
-            if FirewallTable(familyName: words[0], name: String(words[1])).map(isUnread) ?? true { patterns += words }
+            guard words.count > 2, FirewallTable(familyName: words[0], name: String(words[1])).map(isUnread) ?? true
+            else { continue }
+            patterns += words
+            if words.contains("vxlan"), words.contains(where: { $0.hasSuffix("ifkind") }) { namesVXLANKind = true }
         }
     }
 
-    /// Whether a rule applies to one interface and not to the other.
-    package func distinguish(_ interface: String, from other: String) -> Bool {
+    /// Whether a rule applies to a VXLAN device and not to a WireGuard device.
+    package func distinguish(_ vxlan: String, from wireGuard: String) -> Bool {
         func covers(_ pattern: Substring, _ name: String) -> Bool {
             pattern.hasSuffix("+") || pattern.hasSuffix("*") ? name.hasPrefix(pattern.dropLast()) : name == pattern
         }
-        return patterns.contains { covers($0, interface) && !covers($0, other) }
+        return namesVXLANKind || patterns.contains { covers($0, vxlan) && !covers($0, wireGuard) }
     }
 }

@@ -48,14 +48,14 @@ package struct NetworkSettingsRequest: Hashable, Sendable {
             guard let mine, mine != theirs else { return nil }
             return "\(setting.flag) is \(mine) here and \(theirs) in the cluster"
         }
-        let label = isAutomatic && settings.backend != backend ? "auto" : backend?.label
+        // Nodes can offer WireGuard besides the cluster's backend.
+        let fits = backend == settings.backend || backend == .wireGuard && settings.backend != .alloc
+        let label = isAutomatic ? "auto" : backend?.label
         return [
             line(.network, network, settings.pool.network), line(.subnetLen, subnetLength, settings.pool.subnetLength),
             line(.subnetMin, subnetMin, settings.pool.subnetMin), line(.subnetMax, subnetMax, settings.pool.subnetMax),
-            // Nodes can offer WireGuard besides the cluster's backend.
-            line(
-                .backend, backend == .wireGuard && settings.backend != .alloc ? nil : label,
-                settings.backend.label), line(.vni, vni, settings.vni),
+            line(.backend, fits ? nil : label, settings.isEncrypted ? "the encrypted default" : settings.backend.label),
+            line(.vni, vni, settings.vni),
             line(.vxlanPort, vxlanPort, settings.vxlanPort),
             line(.directRouting, directRouting, settings.directRouting),
             line(.ipv6Network, ipv6Network?.description, settings.ipv6Network?.description ?? "derived by --ipv6"),

@@ -49,8 +49,7 @@ extension NetworkPlan {
         let canEncrypt = tunnels.contains(where: \.isEncrypted)
         guard configuration.isAutomatic, !configuration.requiresEncryption else {
             if canEncrypt { return exposed == 0 ? "all traffic to peers is encrypted" : exceptions }
-            let backend = configuration.lacksCommonDevice ? "wireguard" : "auto"
-            return "no traffic is encrypted; for that, use --backend \(backend) on all machines"
+            return "no traffic is encrypted; for that, use --backend wireguard on all machines"
         }
         let rule =
             canEncrypt

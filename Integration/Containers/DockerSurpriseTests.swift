@@ -51,7 +51,7 @@ extension Integration {
             let shop = try await InstalledMachine("shop", on: lab.nodes[0], home: lab.folder)
             let docker = shop.docker
             try docker.install()
-            try shop.paste("feltd up; leasectl network docker")
+            try shop.paste("feltd up --backend vxlan; leasectl network docker")
             try docker.startContainer("till")
             try docker.startContainer("unrelated", network: "bridge")
             try await awaitStatus(0, of: shop)

@@ -116,8 +116,8 @@ extension Integration {
             BadStart("--iface eth9", "--iface", "eth9", "eth0", status: 1),
             BadStart("--bind 203.0.113.7", "--bind", "203.0.113.7", "no interface", status: 1),
             BadStart("--backend host-gw --public-ip 203.0.113.9", "--public-ip", "203.0.113.9", "192.168.50.1"),
-            BadStart("--device eth0", "--device", "eth0", "cannot be the tunnel"),
-            BadStart("--public-ip 10.244.3.9", "--public-ip 10.244.3.9", "own network 10.244.0.0/16"),
+            BadStart("--backend vxlan --device eth0", "--device", "eth0", "cannot be the tunnel"),
+            BadStart("--backend vxlan --public-ip 10.244.3.9", "--public-ip 10.244.3.9", "own network 10.244.0.0/16"),
             BadStart("--network 192.168.0.0/16", "--network", "192.168.0.0/16", "192.168.50.0/24", "eth0"),
             BadStart(
                 "", "file", "--state-dir", environment: ["FELTD_STATE_DIR": "@file"], files: ["file": ""], status: 1),

@@ -130,7 +130,8 @@ extension Integration {
         @Test func `the command that the first machine prints adds the second one`() async throws {
             let lab = try Lab(nodes: 2)
             let machines = [try await Machine(lab.nodes[0]), try await Machine(lab.nodes[1])]
-            let first = try machines[0].start(["feltd", "up", "--name", "shop1"], log: "\(lab.folder)/up1")
+            let first = try machines[0].start(
+                ["feltd", "up", "--name", "shop1", "--backend", "vxlan"], log: "\(lab.folder)/up1")
             let ending = "| sudo feltd up --join -"
             var line: Substring = ""
             try await waitUntil("the first machine prints how to add another") {

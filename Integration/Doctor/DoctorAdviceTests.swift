@@ -20,7 +20,7 @@ extension Integration {
             #expect(try !fresh.leasectl.run("list").errors.contains("start"))
             let advice = try lab.administrator.find("daemon-down", saying: ["no cluster yet"], isAlone: true, on: fresh)
                 .fix
-            #expect(advice.contains("feltd up --backend auto"))
+            #expect(advice.contains("only on the first machine of a new one, run `feltd up`"))
             let named = try fresh.doctor(["--instance", "shop"])
             #expect(named.findings.map { $0.fix.contains("feltd up") } == [false], "\(named)")
 

@@ -143,7 +143,8 @@ extension Integration {
             let lab = try Lab(nodes: 1)
             let machine = try await Machine(lab.nodes[0])
             let up = try machine.start(
-                ["env", "PATH=/nonexistent", Binaries.path("feltd"), "up"], log: "\(lab.folder)/up")
+                ["env", "PATH=/nonexistent", Binaries.path("feltd"), "up", "--backend", "vxlan"],
+                log: "\(lab.folder)/up")
             try await waitUntil("feltd up warns", up.log) { $0.contains("Warning: firewall: strangers stay out, but") }
         }
 

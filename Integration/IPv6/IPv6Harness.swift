@@ -13,11 +13,14 @@ extension Lab {
         return try BackgroundProcess(fabric.inside(["dnsmasq"] + arguments), log: "\(folder)/advertisements")
     }
 
-    /// Starts the nodes one after another. The others join the first one by its token alone.
+    /// Starts the nodes one after another. The others join the first one by its token alone, except that a
+    /// machine with a public address must name VXLAN to get it.
     func joinByToken(_ backend: Backend, flags: [String] = []) async throws {
         for node in nodes {
             node.options.keyFile = nil
-            node.options.backend = node.index == 1 ? backend : nil
+            let isPublic = try node.namespace.ip("-o addr").output.contains(/inet6? (2001:db8:|203\.0\.113\.)/)
+            let namesBackend = node.index == 1 || backend == .vxlan && isPublic
+            node.options.backend = namesBackend ? backend : nil
             if node.program == nil { node.options.extra += flags }
             if node.index > 1 { node.options.join = try nodes[0].leasectl.must("token").lines }
             try await node.bringUp()

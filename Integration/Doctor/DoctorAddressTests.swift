@@ -1,15 +1,6 @@
 internal import ControlAPI
 import Testing
 
-extension NetworkNamespace {
-    /// Gives eth0 an address of the Internet in place of the lab's private one.
-    fileprivate func goPublic(as number: Int) throws {
-        try ip(
-            "addr flush dev eth0", "addr add 203.0.113.\(number)/24 dev eth0",
-            "route add default via 203.0.113.254")
-    }
-}
-
 extension Integration {
     /// The address at which the sites call their one public machine.
     @Suite(.serialized) struct DoctorAddressTests {

@@ -109,6 +109,8 @@ struct Status: Decodable {
         var desired: Int
         /// Netlink messages that changed the kernel since the daemon's start.
         var changes: Int
+        var automatic: Bool?
+        var encryption: String?
     }
 
     struct Store: Decodable {

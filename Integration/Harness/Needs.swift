@@ -80,17 +80,21 @@ enum FormerFeature: String {
     case guests
     /// The upgrade notes offer going back to it, as they do since 125b0dc7.
     case wayBack = "a way back"
+    /// A cluster that was given no backend is encrypted, since 0.6.0.
+    case defaultEncryption = "encryption by default"
 
-    /// Judged by a command or flag that came with it. Nil without a former release.
+    /// Judged by a command or flag that came with it, or by the version. Nil without a former release.
     var isPresent: Bool? {
         switch self {
         case .access: Self.commands?.contains("\n  access ")
         case .guests: Self.commands?.contains("\n  device ")
         case .wayBack: Self.help("node", "approve")?.contains("--force")
+        case .defaultEncryption: Self.version.map { !$0.contains(/^\D*0\.[0-5]\./) }
         }
     }
 
     private static let commands = help()
+    private static let version = try? Command.run([Binaries.former("leasectl"), "--version"]).output
 
     private static func help(_ command: String...) -> String? {
         try? Command.run([Binaries.former("leasectl")] + command + ["--help"]).output

@@ -18,6 +18,7 @@ enum Backend: String, CaseIterable, Sendable, CustomStringConvertible {
 struct DaemonOptions {
     /// Nil leaves out the flag, so that the cluster's settings or the defaults apply.
     var network: String? = "10.244.0.0/16"
+    /// Nil leaves out the flag. What a new cluster or a public machine does then depends on the kernel's WireGuard.
     var backend: Backend? = .vxlan
     /// Addresses of nodes, or a token.
     var join: [String] = []

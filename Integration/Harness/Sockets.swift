@@ -96,6 +96,16 @@ final class PacketTap {
         }
     }
 
+    /// Whether a packet of either family since the last call contains this text.
+    func shows(_ text: String) -> Bool {
+        var packet = [UInt8](repeating: 0, count: 65_536)
+        var isFound = false
+        while case let count = recv(socket.number, &packet, packet.count, Int32(MSG_DONTWAIT)), count > 0 {
+            if packet[..<count].contains(text.utf8) { isFound = true }
+        }
+        return isFound
+    }
+
     /// The datagrams from this address to the gossip port since the last call.
     func gossip(from address: String) -> [[UInt8]] {
         take().compactMap { packet in

@@ -52,18 +52,50 @@ final class Stranger {
         if [.vxlan, .wireGuard].contains(node.options.backend), !node.options.extra.contains("--direct-routing") {
             packets[.routedAsContainer] = datagram(.routedAsContainer, from: borrowed)
         }
-        let devices = try node.namespace.ip("-d -o link show type vxlan").output
-        if let nodeAddress,
-            let device = devices.firstMatch(of: /flannel.* link\/ether (\S+) .* vxlan id (\d+) .* dstport (\d+)/),
-            let vni = UInt32(device.2), let port = Int(device.3)
-        {
-            // RFC 7348 §5.
-            let header = [8, 0, 0, 0] + IPv4Address(bits: vni << 8).networkBytes
-            let inner = Self.frame(datagram(.vxlan, from: borrowed), to: Self.bytes(ofMAC: device.1))
-            packets[.vxlan] = Self.datagram(header + inner, from: address, to: nodeAddress, port: port)
+        if let nodeAddress, let device = try vxlanDevice() {
+            let payload = device.encapsulate(datagram(.vxlan, from: borrowed))
+            packets[.vxlan] = Self.datagram(payload, from: address, to: nodeAddress, port: device.port)
         }
         for packet in packets.values { try write(Self.frame(packet, to: nodeMAC)) }
         return Method.allCases.filter { packets[$0] != nil }
+    }
+
+    /// Poses as a member and its first pod, with a routed datagram and with one in VXLAN. No filter can tell them from the
+    /// member's own. Their text is the method's name.
+    func impersonate(_ member: Node, to target: String) throws {
+        let (source, target) = (try IPv4Address(parsing: member.pods[0].address), try IPv4Address(parsing: target))
+        func datagram(_ method: Method) -> [UInt8] {
+            Self.datagram(Array("\(method.rawValue).".utf8), from: source, to: target, port: Mailbox.port)
+        }
+        try write(Self.frame(datagram(.routedAsContainer), to: nodeMAC))
+        let device = try vxlanDevice() ?? VXLANDevice(mac: nodeMAC, vni: 1, port: 8_472)
+        let ends = try [member, node].map { try AnyIPAddress(parsing: node.leasectl.lease(of: $0)?.publicIP ?? "") }
+        let payload = device.encapsulate(datagram(.vxlan))
+        if let from = ends[0].v4, let to = ends[1].v4 {
+            try write(Self.frame(Self.datagram(payload, from: from, to: to, port: device.port), to: nodeMAC))
+        } else {
+            let packet = Self.ipv6Datagram(payload, between: ends, port: device.port)
+            try write(nodeMAC + Self.ownMAC + [0x86, 0xDD] + packet)
+        }
+    }
+
+    private struct VXLANDevice {
+        let mac: [UInt8]
+        let vni: UInt32
+        let port: Int
+
+        /// The payload of the datagram that brings a packet to this device (RFC 7348 §5).
+        func encapsulate(_ packet: [UInt8]) -> [UInt8] {
+            [8, 0, 0, 0] + IPv4Address(bits: vni << 8).networkBytes + Stranger.frame(packet, to: mac)
+        }
+    }
+
+    private func vxlanDevice() throws -> VXLANDevice? {
+        let devices = try node.namespace.ip("-d -o link show type vxlan").output
+        guard let device = devices.firstMatch(of: /flannel.* link\/ether (\S+) .* vxlan id (\d+) .* dstport (\d+)/),
+            let vni = UInt32(device.2), let port = Int(device.3)
+        else { return nil }
+        return VXLANDevice(mac: Self.bytes(ofMAC: device.1), vni: vni, port: port)
     }
 
     /// The methods whose datagrams a tap has received.
@@ -102,5 +134,15 @@ final class Stranger {
         header[5] = 0xFFFF - header.reduce(0, +) % 0xFFFF
         let words = header + [40_000, port, 8 + payload.count, 0]
         return words.flatMap { [UInt8($0 >> 8), UInt8($0 & 255)] } + payload
+    }
+
+    /// An IPv6 packet with a UDP datagram, which must have a checksum (RFC 8200 §8.1).
+    private static func ipv6Datagram(_ payload: [UInt8], between ends: [AnyIPAddress], port: Int) -> [UInt8] {
+        func bytes(_ words: Int...) -> [UInt8] { words.flatMap { [UInt8($0 >> 8), UInt8($0 & 255)] } }
+        let (addresses, length) = (ends.flatMap(\.networkBytes), 8 + payload.count)
+        let covered = addresses + bytes(length, IPPROTO_UDP, 40_000, port, length) + payload
+        let sum = covered.enumerated().reduce(0) { $0 + Int($1.element) << ($1.offset.isMultiple(of: 2) ? 8 : 0) }
+        let header = bytes(0x6000, 0, length, IPPROTO_UDP << 8 | 64) + addresses
+        return header + bytes(40_000, port, length, 0xFFFF - sum % 0xFFFF) + payload
     }
 }

@@ -12,15 +12,6 @@ extension Lab {
                 + "table bridge cloud { chain c { type filter hook forward priority 0; \(rule) }; }")
     }
 
-    /// Puts a node into another subnet, behind a router without NAT.
-    fileprivate func moveBehindRouter(_ node: Node) throws {
-        try fabric.ip("link set p-n\(node.index) nomaster", "addr add 192.168.51.254/24 dev p-n\(node.index)")
-        try fabric.set("net/ipv4/ip_forward", to: "1")
-        try node.namespace.ip(
-            "addr flush dev eth0", "addr add 192.168.51.\(node.index)/24 dev eth0",
-            "route add default via 192.168.51.254")
-    }
-
     /// Only the first node names the backend.
     fileprivate func startAuto() async throws {
         var token: [String] = []

@@ -469,8 +469,36 @@ extension Integration {
     }
 }
 
-/// `feltd up` on a hub and its metered site.
+/// `feltd up` on machines that use WireGuard.
 @Suite(.serialized, .timeLimit(.minutes(15)), LabScope(), .needs(.wireGuard)) struct WireGuardUpTests {
+    @Test func `feltd up needs no flag to encrypt, refuses VXLAN on a member, and trusts the LAN when it is told to`()
+        async throws
+    {
+        let lab = try Lab(nodes: 2)
+        let (hq, shop) = (try await Machine(lab.nodes[0]), try await Machine(lab.nodes[1]))
+        func up(_ command: String, on machine: Machine) throws {
+            let up = try paste(command, on: machine)
+            try #require(up.succeeded, "\(up)")
+        }
+        try up("feltd up --name n1", on: hq)
+        try up("echo \(hq.mustRun(["leasectl", "token"]).lines[0]) | feltd up --join - --name n2", on: shop)
+        for node in lab.nodes { try node.addPod() }
+        try await lab.expectEncrypted(from: hq.node, to: shop.node)
+
+        let state = ["sh", "-c", "cat /etc/felt/* /run/feltd.pid"]
+        let before = try shop.mustRun(state).output
+        let refused = try paste("feltd up --backend vxlan", on: shop)
+        #expect(refused.status == .exited(1), "\(refused)")
+        #expect(refused.errors.contains("would reach nobody"), "\(refused)")
+        #expect(try shop.mustRun(state).output == before)
+
+        for machine in [hq, shop] { try up("feltd up --backend auto", on: machine) }
+        try await waitRouted(hq.node, shop.node, over: "eth0")
+        try up("feltd up --unset backend", on: shop)
+        try await waitRouted(hq.node, shop.node, over: "flannel-wg")
+        try await lab.expectEncrypted(from: hq.node, to: shop.node)
+    }
+
     @Test func `the site counts its hub, and the hub says that it could not verify a new port`() async throws {
         let lab = try Lab(nodes: 2)
         try lab.putBehindNAT(lab.nodes[1])

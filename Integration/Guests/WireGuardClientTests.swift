@@ -86,6 +86,25 @@ struct WireGuardClientTests {
         #expect(try !hq.kernel().contains { $0.contains("clients") || $0.contains(laptop.address) })
     }
 
+    @Test(arguments: [nil, Backend.vxlan])
+    func `nobody reads or forges what passes between a client and a device, unless the machines name VXLAN`(
+        backend: Backend?
+    ) async throws {
+        let lab = try await Lab.shops(2) { $0.configure { $0.backend = backend } }
+        let (hq, shop) = (lab.nodes[0], lab.nodes[1])
+        let lan = try await ShopLAN(behind: shop)
+        let (printer, laptop) = (try shop.addDevice("printer"), try Laptop("laptop", of: hq, host: 201))
+        let inside = try PacketTap(in: lan.hosts)
+        for caller in [hq.pods[0].namespace, laptop.space] {
+            let wire = try PacketTap(in: lab.fabric)
+            try await caller.expectAnswer(lan.answer, from: printer)
+            try Stranger(beside: shop).impersonate(hq, to: printer)
+            try await caller.expectAnswer(lan.answer, from: printer)
+            #expect(wire.shows(lan.answer[0]) == (backend == .vxlan))
+            #expect(Stranger.methods(at: inside) == (backend == .vxlan ? [.vxlan] : []))
+        }
+    }
+
     @Test func `a restored backup does not let a stolen laptop back in`() async throws {
         let lab = try await Lab.shops(2)
         let (hq, shop) = (lab.nodes[0], lab.nodes[1])

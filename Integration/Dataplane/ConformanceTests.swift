@@ -146,7 +146,8 @@ extension Integration {
 extension WireGuardTests {
     @Test(arguments: [
         Conformance(backend: .auto, role: .holder, device: "eth0"),
-        Conformance(backend: .wireGuard, role: .observer, device: "flannel-wg"),
+        Conformance(backend: .wireGuard, role: .holder, device: "flannel-wg"),
+        Conformance(backend: .vxlan, flags: ["--backend", "wireguard"], role: .observer, device: "flannel.1"),
         Conformance(backend: .vxlan, flags: ["--backend", "wireguard", "--ipv6"], role: .holder, device: "flannel-wg"),
         Conformance(backend: .vxlan, flags: ["--require-encryption"], role: .released, device: "flannel-wg"),
     ])

@@ -43,10 +43,27 @@ private enum Guest {
         nft list ruleset
         """
 
-    static func run(_ flags: String...) throws -> Command {
+    static func run(_ flags: [String]) throws -> Command {
         let folder = try Lab(nodes: 1).folder
         let guest = ["unshare", "--user", "--map-root-user", "--net", "sh", "-ec", script, "-", "\(folder)/guest"]
         return try Command.mustRun(guest + [Binaries.path("leasectl"), Binaries.path("feltd")] + flags)
+    }
+
+    /// Gives a node a network that belongs to a user namespace, in which its feltd will run.
+    /// - Returns: the process that holds the user namespace.
+    static func move(_ node: Node) async throws -> BackgroundProcess {
+        let owner = try BackgroundProcess(
+            ["unshare", "--user", "--map-root-user", "--net", "sh", "-c", "echo ready; exec sleep 1000"],
+            log: "\(node.folder)/owner")
+        try await waitUntil("the namespaces are there", owner.log) { $0.contains("ready") }
+        try node.namespace.ip("link del eth0")
+        node.namespace.remove()
+        try Command.mustRun(["ip", "netns", "attach", node.namespace.name, "\(owner.pid)"])
+        try node.namespace.ip("link set lo up")
+        try node.lab.connect(node.namespace, port: "p-\(node.name)", address: node.address)
+        try node.namespace.set("net/ipv4/ip_forward", to: "1")
+        node.wrapper = ["nsenter", "--user", "--target", "\(owner.pid)"]
+        return owner
     }
 }
 
@@ -54,7 +71,7 @@ extension Integration {
     @Suite(.serialized) struct UserNamespaceTests {
         @Test(arguments: ["vxlan", "host-gw"])
         func `the filter, its counters and the names load, although a flow had moved`(backend: String) throws {
-            let run = try Guest.run("--backend", backend)
+            let run = try Guest.run(["--backend", backend])
             #expect(run.lines.prefix(3) == ["open before", "closed after", "healthy"], "\(run.report)")
             #expect(run.output.contains("table inet felt-names"))
             #expect(run.output.contains("counter calls_in_"))
@@ -63,11 +80,27 @@ extension Integration {
 }
 
 @Suite(.serialized, .timeLimit(.minutes(15)), LabScope(), .needs(.wireGuard)) struct WireGuardUserNamespaceTests {
-    @Test func `auto keeps strangers out, and works or names the flag with which it does`() throws {
-        let shared = try Guest.run("--backend", "auto")
-        #expect(shared.lines.prefix(2) == ["open before", "closed after"], "\(shared.report)")
-        #expect(shared.lines.contains("healthy") || shared.output.contains("--wireguard-port"), "\(shared.report)")
-        let apart = try Guest.run("--backend", "auto", "--wireguard-port", "51820")
-        #expect(apart.lines.prefix(3) == ["open before", "closed after", "healthy"], "\(apart.report)")
+    @Test(arguments: [[], ["--backend", "auto"], ["--backend", "auto", "--wireguard-port", "51820"]])
+    func `WireGuard keeps strangers out, and needs no flag for its port`(flags: [String]) throws {
+        let run = try Guest.run(flags)
+        #expect(run.lines.prefix(3) == ["open before", "closed after", "healthy"], "\(run.report)")
+    }
+
+    @Test func `a guest joins an encrypted cluster without a flag, and feltd up names any further port`() async throws {
+        let lab = try Lab(nodes: 2)
+        let (host, guest) = (lab.nodes[0], lab.nodes[1])
+        let owner = try await Guest.move(guest)
+        try await host.setUp()
+        try await guest.setUp(joining: host)
+        try await lab.expectEncrypted(from: host, to: guest)
+        try await waitUntil("all is well", guest.leasectl.run("status", "--all", "--strict")) { $0.succeeded }
+
+        let rewriting = "table ip probe { chain c { udp dport set 1; }; }; delete table ip probe"
+        let sharesPort = try guest.namespace.attempt(guest.wrapper + ["nft", rewriting]).succeeded
+        let up = try await Machine(guest).mustRun(["feltd", "up"])
+        let advice = "WireGuard uses UDP port 61473; open it as well as 8473."
+        #expect(up.output.contains(advice) != sharesPort, "\(up)")
+        #expect(try await !Machine(host).mustRun(["feltd", "up"]).output.contains("WireGuard uses UDP port"))
+        #expect(owner.status == nil)
     }
 }

@@ -146,11 +146,11 @@ extension Integration {
             for stream in streams { try await stream.finishWithoutLoss() }
             #expect(try lab.nodes[2].subnetEnv().mtu == 1_450)
             #expect(try joiner.leasectl.must("status").output.contains("1 peer without auto: unencrypted"))
-            for backend in [Backend.vxlan, nil] {
-                joiner.options.backend = backend
-                try await joiner.restart()
-                try await waitRouted(lab.nodes[0], joiner, over: "flannel.1")
-                #expect(try joiner.subnetEnv().mtu == 1_450)
+            // The flag holds only while it is given, because the cluster keeps its mark.
+            for (backend, device, mtu) in [(Backend.vxlan, "flannel.1", 1_450), (nil, "eth0", 1_440)] {
+                try await joiner.restart(naming: backend)
+                try await waitRouted(lab.nodes[0], joiner, over: device)
+                #expect(try joiner.subnetEnv().mtu == mtu)
             }
         }
 
@@ -293,6 +293,30 @@ extension Integration {
             "addr flush dev eth0", "addr add \(other.address)/24 dev eth0", "route add default via 192.168.50.254")
         try await waitRouted(one, other, over: "eth0")
         try await conversation.flow()
+    }
+
+    @Test func `a feltd that can open no file for a minute changes no route`() async throws {
+        let lab = try Lab(nodes: 2)
+        let (node, peer) = (lab.nodes[0], lab.nodes[1])
+        try await lab.startAuto()
+        let pods = try lab.nodes.map { try $0.addPod() }
+        try await waitRouted(node, peer, over: "eth0")
+        try await node.waitForHealthyFleet(of: 2)
+        let stream = try lab.stream(from: pods[0], to: pods[1], interval: "0.5")
+        let monitor = try await KernelMonitor(on: node)
+        let pid = try #require(node.daemon).pid
+        let (prlimit, open) = (["prlimit", "--pid", "\(pid)"], folderNames("/proc/\(pid)/fd"))
+        let limit = try Command.mustRun(prlimit + ["--nofile", "--output=SOFT", "--noheadings"]).lines[0]
+        // The lowest free number, as when all files are in use. A lower limit would also make poll(2) fail.
+        let lowest = (0..<open.count).first { !open.contains("\($0)") } ?? open.count
+        try Command.mustRun(prlimit + ["--nofile=\(lowest):"])
+        // Two audits.
+        try await Task.sleep(for: .seconds(65))
+        try Command.mustRun(prlimit + ["--nofile=\(limit):"])
+        try await stream.finishWithoutLoss()
+        let changes = try await monitor.changes().filter { $0.contains("proto 70") }
+        #expect(changes == [])
+        try await node.waitForHealthyFleet(of: 2)
     }
 
     @Test func `required encryption overrides auto on the same link`() async throws {

@@ -1,0 +1,135 @@
+internal import Glibc
+internal import TestNeeds
+import Testing
+
+/// Clusters with a backend of their own, which must send no more cleartext than their owner has asked for.
+@Suite(.serialized, .timeLimit(.minutes(15)), LabScope(), .needs(.wireGuard)) struct WireGuardCleartextTests {
+    /// Two machines of a VXLAN cluster at public addresses.
+    private func publicPair() async throws -> (Lab, Node, Node) {
+        let lab = try Lab.onInternet(nodes: 2)
+        try await lab.nodes[0].setUp(.vxlan)
+        try await lab.nodes[1].setUp(joining: lab.nodes[0], .vxlan)
+        return (lab, lab.nodes[0], lab.nodes[1])
+    }
+
+    @Test func `public machines of a VXLAN cluster encrypt unless they name VXLAN, and so does a newcomer`()
+        async throws
+    {
+        let (lab, one, other) = try await publicPair()
+        try await lab.waitExposed(from: other, to: one)
+        #expect(try one.tunnels() == ["flannel.1"])
+        for node in lab.nodes { try await node.restart(naming: nil) }
+        try await waitRouted(one, other, over: "flannel-wg")
+        try await lab.expectUnreadable(from: other, to: one)
+        #expect(try one.subnetEnv().mtu == 1_450)
+
+        let newcomer = try lab.addNode()
+        try newcomer.namespace.goPublic(as: 3)
+        try await newcomer.setUp(joining: one)
+        try await waitRouted(one, newcomer, over: "flannel-wg")
+        try await lab.expectUnreadable(from: newcomer, to: one)
+
+        // The VXLAN device admits forged packets for as long as it exists.
+        one.options.extra = ["--require-encryption"]
+        try await one.restart()
+        try await lab.expectEncrypted(from: other, to: one)
+    }
+
+    @Test(arguments: [
+        "iptables -A FORWARD -i DEVICE -p tcp --dport 5432 -j DROP",
+        "nft 'table ip own { chain f { type filter hook forward priority 0; iifname DEVICE tcp dport 5432 drop; }; }'",
+    ])
+    func `a public machine whose owner's rule names the VXLAN device stays, and warns until the step is done`(
+        rule: String
+    ) async throws {
+        let (lab, one, other) = try await publicPair()
+        try one.namespace.shell(rule.replacing("DEVICE", with: "flannel.1"))
+        for node in lab.nodes { try await node.restart(naming: nil) }
+        try await expectWarning(on: one, naming: "--backend wireguard")
+        try await lab.waitReadable(from: other, to: one)
+
+        try one.namespace.shell(rule.replacing("DEVICE", with: "flannel-wg"))
+        try await one.restart(naming: .wireGuard)
+        try await waitRouted(one, other, over: "flannel-wg")
+        try await lab.expectUnreadable(from: other, to: one)
+        #expect(try !one.codes().contains("unencrypted"))
+    }
+
+    @Test(.needs(.noSanitizer))
+    func `a public observer and a public member without WireGuard stay, and warn unless they name VXLAN`() async throws
+    {
+        let (lab, member, other) = try await publicPair()
+        try member.hideWireGuard()
+        let observer = try lab.addNode()
+        try observer.namespace.goPublic(as: 3)
+        try observer.configure(joining: member, .vxlan, flags: ["--observer"])
+        try await observer.bringUp()
+        for (node, step) in [(member, "modprobe wireguard"), (observer, "--backend vxlan")] {
+            #expect(try !node.codes().contains("unencrypted"))
+            try await node.restart(naming: nil)
+            try await expectWarning(on: node, naming: step)
+        }
+        try await other.restart(naming: nil)
+        #expect(try other.tunnels() == ["flannel.1", "flannel-wg"])
+        for node in [member, other] { try await observer.namespace.reaches(node.pods[0].address) }
+    }
+
+    @Test(arguments: [["--allow-from", "203.0.113.200"], ["--no-tunnel-filter"]])
+    func `a public machine that admits hosts outside the cluster stays, and warns`(flags: [String]) async throws {
+        let (_, node, _) = try await publicPair()
+        node.options.extra = flags
+        try await node.restart(naming: nil)
+        try await expectWarning(on: node, naming: "--backend vxlan")
+    }
+
+    private func expectWarning(on node: Node, naming step: String) async throws {
+        try await waitUntil("\(node.name) warns", node.codes()) { $0.contains("unencrypted") }
+        let status = try node.leasectl.must("status")
+        #expect(status.output.contains(step), "\(status)")
+        #expect(try node.tunnels() == ["flannel.1"])
+    }
+
+    @Test func `a member that names VXLAN still passes auto on to newcomers`() async throws {
+        let lab = try Lab.onInternet(nodes: 3)
+        let (first, member, newcomer) = (lab.nodes[0], lab.nodes[1], lab.nodes[2])
+        try await first.setUp(.auto)
+        try await member.setUp(joining: first)
+        try await member.restart(naming: .vxlan)
+        try await lab.waitExposed(from: first, to: member)
+        try await first.waitStored()
+        try first.stop()
+        try await newcomer.setUp(joining: member)
+        #expect(try newcomer.leasectl.status().dataplane.automatic == true)
+        try await first.bringUp()
+        try await waitUntil("they meet", newcomer.leasectl.status().peers.alive) { $0 == 2 }
+        try await lab.expectEncrypted(from: first, to: newcomer)
+    }
+
+    @Test func `with --backend wireguard no datagram goes to the gateway, at a boot or after a peer has left`()
+        async throws
+    {
+        let lab = try Lab(nodes: 2)
+        let (node, peer) = (lab.nodes[0], lab.nodes[1])
+        try await node.setUp(.wireGuard, flags: ["--ip-masq"])
+        try await peer.setUp(joining: node)
+        try await lab.expectEncrypted(from: node, to: peer)
+        #expect(try node.namespace.ip("route show type blackhole").lines == [])
+        #expect(try !node.namespace.run("nft", "list ruleset").output.contains("steady_source"))
+
+        try node.loseKernel()
+        try node.namespace.shell("cd \(node.stateFolder); [ ! -e boot.nft ] || nft -f boot.nft")
+        #expect(try !lab.isReadable(from: node, to: peer), "at a boot")
+        try await node.bringUp()
+        try await lab.expectEncrypted(from: node, to: peer)
+
+        let subnet = try peer.subnetEnv().subnet
+        try peer.leasectl.must("leave", "--force", "--wait")
+        try await waitUntil("the route is gone", node.hasRoute(toward: "\(subnet)")) { !$0 }
+        #expect(try !lab.isReadable(from: node, to: peer), "after the peer has left")
+        #expect(try node.pods[0].ping("192.168.50.254").succeeded)
+
+        try node.stop()
+        try node.leasectl.must("cleanup")
+        try await lab.waitReadable(from: node, to: peer)
+    }
+}

@@ -19,7 +19,7 @@ from statistics import median
 
 from feltlab import processes
 from feltlab.commands import run
-from feltlab.felt import Felt
+from feltlab.felt import VXLAN, Felt
 from feltlab.network import Network
 from feltlab.namespaces import enter
 
@@ -54,7 +54,7 @@ class Masquerading(Felt):
         self.flags = flags
 
     def words(self, node: int) -> list[str]:
-        return [*super().words(node), "--ip-masq", *self.flags]
+        return [*super().words(node), *VXLAN, "--ip-masq", *self.flags]
 
 
 class Managed(Masquerading):

@@ -19,7 +19,7 @@ from functools import partial
 from pathlib import Path
 
 from feltlab import processes
-from feltlab.felt import Felt, ask
+from feltlab.felt import VXLAN, Felt, ask
 from feltlab.namespaces import enter
 from feltlab.network import GATEWAY, Network
 
@@ -48,7 +48,7 @@ def report(what: str, seconds: list[float]) -> None:
 class Cluster:
     def __init__(self, network: Network, felt: Felt, cleanup: contextlib.ExitStack) -> None:
         self.network, self.felt, self.cleanup, self.nodes = network, felt, cleanup, network.nodes
-        felt.start(self.nodes)
+        felt.start(self.nodes, *VXLAN)
         felt.settle()
         self.prefixes = {node: felt.ask(node, "status")["lease"].rsplit(".", 1)[0] for node in self.nodes}
         self.clients = {node: network.inside(network.space(node), self.client) for node in self.nodes}
@@ -130,7 +130,7 @@ class Cluster:
         *others, last = self.nodes
         kill = partial(processes.stop, [self.felt.running[last]])
         seconds = self.seconds_until_logged(others, f"n{last} is unreachable", kill)
-        self.seconds_until_logged(others, f"n{last} is alive", partial(self.felt.start, [last]))
+        self.seconds_until_logged(others, f"n{last} is alive", partial(self.felt.start, [last], *VXLAN))
         time.sleep(1)
         return seconds
 

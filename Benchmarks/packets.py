@@ -28,9 +28,10 @@ FELT = [
     ("host-gw", "host-gw", "--backend host-gw"),
     ("direct routing", "host-gw", "--direct-routing"),
     ("auto", "host-gw", "--backend auto"),
-    ("vxlan", "vxlan", ""),
-    ("vxlan without its filter", "vxlan", "--no-tunnel-filter"),
+    ("vxlan", "vxlan", "--backend vxlan"),
+    ("vxlan without its filter", "vxlan", "--backend vxlan --no-tunnel-filter"),
     ("wireguard", "wireguard", "--backend wireguard"),
+    ("wireguard by default", "wireguard", ""),
 ]
 
 

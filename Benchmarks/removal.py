@@ -13,7 +13,7 @@ import time
 from statistics import median
 
 from feltlab import processes
-from feltlab.felt import Felt, ask, open_request
+from feltlab.felt import VXLAN, Felt, ask, open_request
 from feltlab.network import Network
 
 LIMIT = 120
@@ -68,7 +68,7 @@ def main() -> None:
           Felt(network, folder, os.path.abspath(options.feltd)) as felt):
         nodes = list(network.nodes)
         for first in range(0, len(nodes), 32):
-            felt.start(nodes[first:first + 32])
+            felt.start(nodes[first:first + 32], *VXLAN)
             felt.settle()
         ask(felt.socket_path(nodes[0]), "accessEnable", timeout=LIMIT)
         times = []

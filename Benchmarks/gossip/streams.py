@@ -13,6 +13,9 @@ class Felt(felt.Felt):
     name = "felt"
     failure_limit = 60
 
+    def words(self, node: int) -> list[str]:
+        return [*super().words(node), *felt.VXLAN]
+
     def streams(self, node):
         """Opens the event stream, then reads what was known before. Raises OSError while the daemon does not answer
         yet."""

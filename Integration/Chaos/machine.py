@@ -61,7 +61,8 @@ class Machine:
         # The first machine has no peer to join, and makes the key.
         join = [self.field.present_address(node) for node in self.field.nodes] + self.options.tokens
         words = enter(self.space, f"mount --bind {self.machine_id} /etc/machine-id")
-        words += daemon.command(self.program, "--name", str(self), "--ip-masq", *self.options.flags, home=self.folder)
+        words += daemon.command(self.program, "--name", str(self), "--backend", "vxlan", "--ip-masq",
+                                *self.options.flags, home=self.folder)
         environment = dict(os.environ, LD_PRELOAD=self.options.library, FELT_FAULT_DIR=self.state,
                            FELT_FAULT_ERROR=self.errors, FELT_FAULT_CLOCK=self.clock)
         if self.options.tokens:

@@ -13,7 +13,7 @@ here=$(realpath "$(dirname "$0")")
 
 boot 1
 install_on 1 "$amd64"
-on 1 'feltd up --subnet 10.244.1.0/24 >/dev/null; leasectl network podman'
+on 1 'feltd up --backend vxlan --subnet 10.244.1.0/24 >/dev/null; leasectl network podman'
 on 1 'tar -C / -c bin/busybox | podman import --quiet - busybox'
 on 1 'podman run --detach --network felt --ulimit nofile=1024:1024 --ulimit nproc=1024:1024 --cgroups=disabled \
     --name intel --ip 10.244.1.2 busybox busybox httpd -f -h /bin'

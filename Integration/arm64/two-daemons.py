@@ -16,7 +16,7 @@ from contextlib import contextmanager, suppress
 from pathlib import Path
 
 from feltlab.commands import run
-from feltlab.felt import Felt, ask
+from feltlab.felt import VXLAN, Felt, ask
 from feltlab.field import Field, pod_address
 from feltlab.namespaces import ip
 
@@ -113,12 +113,12 @@ def stranger_gets_in(field: Field, pods: dict[int, str]) -> bool:
 
 
 def main(feltd: str) -> None:
-    with Field(3) as field, cluster(field, feltd) as pods:
+    with Field(3) as field, cluster(field, feltd, *VXLAN) as pods:
         check_members(field, pods, "VXLAN")
         if stranger_gets_in(field, pods):
             sys.exit("a stranger reached a container")
         print("VXLAN: a stranger stays out", flush=True)
-    with Field(3) as field, cluster(field, feltd, "--no-tunnel-filter") as pods:
+    with Field(3) as field, cluster(field, feltd, *VXLAN, "--no-tunnel-filter") as pods:
         if not stranger_gets_in(field, pods):
             sys.exit("the stranger does not get in even with --no-tunnel-filter, so the test proves nothing")
         print("VXLAN: the same stranger gets in with --no-tunnel-filter", flush=True)

@@ -37,6 +37,11 @@ def command(program: str | Path, *flags: str, home: str | Path | None = None) ->
     return words
 
 
+def backend_flags(backend: str) -> list[str]:
+    """The labs call it `default` if no machine names a backend."""
+    return [] if backend == "default" else ["--backend", backend]
+
+
 def socket_path(home: str | Path) -> str:
     return f"{home}/run/feltd.sock"
 

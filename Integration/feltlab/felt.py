@@ -8,6 +8,9 @@ from pathlib import Path
 from feltlab import daemon, processes
 from feltlab.commands import run
 
+# Without these flags, a new cluster's backend depends on the kernel.
+VXLAN = ("--backend", "vxlan")
+
 
 def open_request(path, method, params=None, timeout=None):
     """Connects to a control socket and sends a request. Raises OSError if nobody listens."""
@@ -36,7 +39,7 @@ def ask(path, method, params=None, timeout=2):
 
 
 class Felt:
-    """feltd with its defaults, encrypted, in VXLAN mode. All nodes have the same seeds."""
+    """feltd with its defaults and a key file. All nodes have the same seeds."""
 
     def __init__(self, network, folder, binary, seeds=3):
         self.network, self.folder, self.binary, self.running = network, folder, binary, {}

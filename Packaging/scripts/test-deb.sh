@@ -59,7 +59,7 @@ must "dpkg -i /tmp/felt_0.0.1_*.deb"
 must "test -x /usr/sbin/feltd && leasectl --version"
 must "leasectl list; test \$? -eq 1 -o \$? -eq 3"
 must "test -s /usr/share/felt/grafana-dashboard.json && test -s /usr/share/felt/prometheus-alerts.yml"
-printf '{ "iface": ["uplink"], "name": "packaged" }\n' >"$root/etc/felt/feltd.json"
+printf '{ "iface": ["uplink"], "name": "packaged", "backend": "vxlan" }\n' >"$root/etc/felt/feltd.json"
 start
 must "leasectl list | grep packaged"
 before=$(ip -n "$space" -o link show flannel.1 | sed 's/.*ether \([^ ]*\).*/\1/')

@@ -32,7 +32,7 @@ echo 2 >/proc/sys/net/ipv4/conf/flannel.1/rp_filter
     echo end
 } 2>/dev/null | xargs >>/run/felt/sockets
 HOOK
-on 1 'feltd up --hooks /etc/felt/hooks.d' | on 2 'feltd up --join - >/dev/null'
+on 1 'feltd up --backend vxlan --hooks /etc/felt/hooks.d' | on 2 'feltd up --join - >/dev/null'
 add_pod 1
 add_pod 2
 on 1 'cd /proc/sys/net; grep -qx 0 ipv4/ip_forward; grep -qx 0 ipv6/conf/flannel.1/accept_ra'

@@ -1,6 +1,7 @@
 #!/usr/bin/env python3
 """Starts a cluster of three nodes in network namespaces. Pods ping each other in both modes, and the kernel's tables
-are shown. feltd restores entries that are deleted. At the end, one pod fetches a page from another by name.
+are shown. feltd restores entries that are deleted. One pod fetches a page from another by name. If the kernel has
+WireGuard, a last cluster gets no flag, and the switch can no longer read what the pods send.
 
 Each step checks its result, so `make test` runs this as its test of real daemons.
 
@@ -10,19 +11,23 @@ import json
 import os
 import shlex
 import signal
+import socket
 import subprocess
 import sys
 import tempfile
 import time
+from contextlib import suppress
 
 from feltlab import processes
 from feltlab.commands import run, try_run
+from feltlab.daemon import backend_flags
 from feltlab.felt import Felt
 from feltlab.field import Field, pod_address
-from feltlab.namespaces import enter
+from feltlab.namespaces import enter, has_wireguard
 
 
 START = time.monotonic()
+ETH_P_ALL = 3
 
 
 def title(text):
@@ -49,6 +54,9 @@ def wanted_entries(field, subnets, backend, node):
         if backend == "host-gw":
             entries.add(f"route {subnets[peer]} via {field.address(peer)} dev eth0")
             continue
+        if backend == "default":
+            entries.add(f"route {subnets[peer]} dev flannel-wg")
+            continue
         gateway = subnets[peer].split("/")[0]
         mac = json.loads(run("ip", "-n", field.space(peer), "-json", "link", "show", "flannel.1"))[0]["address"]
         entries |= {f"route {subnets[peer]} via {gateway} dev flannel.1", f"neighbour {gateway} at {mac} PERMANENT",
@@ -57,13 +65,14 @@ def wanted_entries(field, subnets, backend, node):
 
 
 def kernel_entries(space):
-    """A machine's routes through gateways, except the default route, and the neighbours and FDB of its tunnel."""
+    """A machine's routes through gateways or WireGuard, except the default route, and VXLAN's neighbours and FDB."""
     def table(program, name):
         return json.loads(run(program, "-n", space, "-json", name, "show") or "[]")
 
     return {
         *(f"route {row['dst']} via {row['gateway']} dev {row['dev']}"
           for row in table("ip", "route") if "gateway" in row and row["dst"] != "default"),
+        *(f"route {row['dst']} dev flannel-wg" for row in table("ip", "route") if row.get("dev") == "flannel-wg"),
         *(f"neighbour {row['dst']} at {row.get('lladdr')} {' '.join(row['state'])}"
           for row in table("ip", "neigh") if row["dev"] == "flannel.1"),
         *(f"fdb {row['mac']} to {row.get('dst')}" for row in table("bridge", "fdb") if row["ifname"] == "flannel.1"),
@@ -89,7 +98,7 @@ def ping(field, subnets, source, target):
 def demonstrate(felt, field, leasectl, backend, *list_options):
     """Starts a cluster with a pod on each machine, lists its leases, and lets all pods ping each other.
     Returns each machine's subnet."""
-    felt.start(field.nodes, "--backend", backend)
+    felt.start(field.nodes, *backend_flags(backend))
     felt.settle()
     subnets = {node: felt.ask(node, "status")["lease"] for node in field.nodes}
     if len(set(subnets.values())) != len(subnets):
@@ -106,6 +115,34 @@ def demonstrate(felt, field, leasectl, backend, *list_options):
             if source != target:
                 ping(field, subnets, source, target)
     return subnets
+
+
+def eavesdrop(field: Field, subnets: dict[int, str], is_readable: bool) -> None:
+    """The pod on n1 sends a text to the pod on n2 by TCP, while the switch captures all frames on n2's port."""
+    text = b"The password is swordfish"
+    with (field.inside(field.switch, lambda: socket.socket(socket.AF_PACKET, socket.SOCK_RAW)) as tap,
+          field.inside(field.pod_space(2), socket.socket) as listener,
+          field.inside(field.pod_space(1), socket.socket) as sender):
+        tap.bind(("p2", ETH_P_ALL))
+        listener.bind((pod_address(subnets[2]), 0))
+        listener.listen()
+        sender.settimeout(10)
+        sender.connect(listener.getsockname())
+        sender.sendall(text)
+        with listener.accept()[0] as receiver:
+            receiver.settimeout(10)
+            received = receiver.recv(100)
+        frames = []
+        with suppress(BlockingIOError):
+            while True:
+                frames.append(tap.recv(2048, socket.MSG_DONTWAIT))
+    readable = sum(text in frame for frame in frames)
+    print(f"pod on n1 → pod on n2: {received.decode()}")
+    print(f"The switch has captured {len(frames)} frames, and finds that text in {readable or 'none'}.", flush=True)
+    if received != text or not frames:
+        sys.exit("demo: the text has not crossed the switch")
+    if bool(readable) != is_readable:
+        sys.exit("demo: the switch can read the text" if readable else "demo: the capture has missed the text")
 
 
 def repair(field, subnets):
@@ -174,6 +211,8 @@ def main():
             show("ip", "-n", space, "route", "show")
             show("ip", "-n", space, "neigh", "show", "dev", "flannel.1")
             show("bridge", "-n", space, "fdb", "show", "dev", "flannel.1")
+            title("VXLAN does not encrypt")
+            eavesdrop(field, subnets, is_readable=True)
             title("feltd restores what another program deletes")
             repair(field, subnets)
             title("Resident memory")
@@ -187,6 +226,15 @@ def main():
             show("ip", "-n", space, "route", "show")
             title("Pods find each other by name")
             fetch_by_name(felt, field, leasectl)
+    if has_wireguard():
+        title("No flag: the same, encrypted with WireGuard")
+        with tempfile.TemporaryDirectory() as folder, Field(3) as field, Felt(field, folder, feltd) as felt:
+            subnets = demonstrate(felt, field, leasectl, "default")
+            show("ip", "-n", field.space(1), "route", "show")
+            title("The switch reads nothing")
+            eavesdrop(field, subnets, is_readable=False)
+    else:
+        title("This kernel lacks WireGuard, so the demo leaves out the default: an encrypted cluster")
     title("Done; everything is removed again.")
 
 

@@ -160,5 +160,7 @@ cold-demo: rehearsal-deps
 debug-demo: debug-feltd debug-leasectl
 	Integration/demo.py .build/debug
 
+# The test kernel has WireGuard, so there the demo also shows the default.
 release-demo: build
 	Integration/demo.py $(RELEASE)
+	Integration/with-wireguard Integration/demo.py $(RELEASE)

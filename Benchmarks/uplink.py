@@ -165,7 +165,7 @@ def main() -> None:
     parser.add_argument("--machines", type=int, default=5, choices=range(2, 61), metavar="2-60")
     parser.add_argument("--public", type=int, default=1, choices=range(1, 4), help="how many have a public address")
     parser.add_argument("--routers", default="filtering", choices=["filtering", "symmetric"])
-    parser.add_argument("--backend", default="auto", choices=["auto", "wireguard"])
+    parser.add_argument("--backend", default="auto", choices=["auto", "default", "wireguard"])
     parser.add_argument("--flags", default="", help="more flags for the site's feltd, as in --flags=--no-relay")
     parser.add_argument("--link", default="site", choices=["site", "first"], help="whose uplink is slow or lossy")
     parser.add_argument("--round-trip", type=int, default=0, help="of that uplink, in milliseconds")

@@ -80,6 +80,12 @@ def public(world: World) -> None:
         Machine(world, name)
 
 
+def routed(world: World) -> None:
+    """Each machine is in a private subnet of its own. A router without NAT connects them."""
+    world.address_range = "172.20"
+    public(world)
+
+
 def homes(world: World, kind: str = "filtering", host: int = 20, flags: str = "", former: str = "") -> None:
     for name, router, last in [("a", "filtering", 10), ("b", kind, host)]:
         Machine(world, name, *flags.split(), router=Router(world, router), host=last, former=name == former)
@@ -189,9 +195,13 @@ NO_VXLAN = "iifname $first accept; oifname $first accept; udp dport 8472 drop; m
 metered = partial(Topology, limit=200)
 one_contact = partial(sites, flags="--metered")
 TOPOLOGIES = {
-    "vxlan-lan": Topology("vxlan", lan, "lan"),
-    "host-gw-lan": Topology("host-gw", lan, "lan"),
-    "vxlan-public": Topology("vxlan", public, "direct"),
+    "default-lan": Topology("default", lan, "lan", trial=trials.encrypted),
+    "default-routed": Topology("default", routed, "direct", trial=trials.encrypted),
+    "default-sites": Topology("default", sites, "direct", trial=trials.encrypted),
+    "vxlan-lan": Topology("vxlan", lan, "lan", trial=trials.exposed),
+    "host-gw-lan": Topology("host-gw", lan, "lan", trial=trials.exposed),
+    "vxlan-routed": Topology("vxlan", routed, "direct", trial=trials.exposed),
+    "vxlan-public": Topology("vxlan", public, "direct", trial=trials.exposed),
     "vxlan-pppoe": Topology("vxlan", partial(narrow, build=public), "direct"),
     "vxlan-nat": Topology("vxlan", sites, finding="path-nat"),
     "vxlan-blocked": Topology("vxlan", blocked, finding="vxlan-blocked"),
@@ -240,6 +250,7 @@ TOPOLOGIES = {
     # A release without auto answers no probes either, so its path shows as unproven.
     "former-neighbour": Topology("auto", partial(lan, former="a")),
     "former-auto": Topology("auto", partial(lan, former="a"), "lan", former_backend="auto"),
+    "former-default": Topology("default", partial(lan, former="a"), "lan", trial=trials.encrypted),
     "former-no-vxlan": Topology("auto", partial(unkind_lan, rules=NO_VXLAN, former="a"), former_backend="auto"),
     "former-peer": Topology("wireguard", partial(sites, former="a")),
     "former-quiet": Topology("wireguard", partial(sites, former="a"), trial=trials.stays_alive),

@@ -2,15 +2,18 @@
 
 import itertools
 import socket
+import struct
 import threading
 import time
 from collections.abc import Callable
 from contextlib import suppress
 from functools import partial
+from ipaddress import ip_address
 
-from feltlab.commands import run
+from feltlab import wire
+from feltlab.commands import run, try_run
 from feltlab.felt import ask
-from feltlab.world import WIREGUARD, Host, Machine, Router, World, daily_bytes, wait_for
+from feltlab.world import WIREGUARD, Host, Machine, Router, Space, World, daily_bytes, wait_for
 
 Trial = Callable[[World], None]
 MARKER = b"for this container only"
@@ -40,7 +43,7 @@ def stays_in_tunnel(world: World) -> None:
 class Tap:
     """Counts the marked packets that a host sees."""
 
-    def __init__(self, host: Host, interface: str = "eth0") -> None:
+    def __init__(self, host: Space, interface: str = "eth0") -> None:
         self.socket: socket.socket = host.inside(lambda: socket.socket(socket.AF_PACKET, socket.SOCK_DGRAM))
         self.socket.bind((interface, 0x0800))
         self.socket.setblocking(False)
@@ -61,6 +64,58 @@ def chatter(sender: Machine, address: str, seconds: float, pause: float = 0.005)
             with suppress(OSError):
                 mouth.sendto(MARKER, (address, 9))
             time.sleep(pause)
+
+
+def is_readable(sender: Machine, receiver: Machine) -> bool:
+    """Whether a capture of the receiving machine's link shows what one container sends to the other."""
+    link, container = Tap(receiver), Tap(receiver.container)
+
+    def undelivered() -> str:
+        chatter(sender, receiver.container_address, 0.1, pause=0.05)
+        return "" if container.count() else f"no datagram from {sender.name} reaches {receiver.name}"
+
+    wait_for(undelivered, 10)
+    return link.count() > 0
+
+
+def is_forgeable(victim: Machine, target: Machine) -> bool:
+    """Whether a stranger beside the target reaches its container in the victim's name, by VXLAN or by a plain route."""
+
+    def datagram(source: str, destination: str, port: int, data: bytes) -> bytes:
+        packet = wire.Packet(ip_address(source), ip_address(destination), wire.UDP, wire.udp((40_000, port), data))
+        return wire.encode(wire.with_checksum(packet))
+
+    device = try_run("ip", "-n", target.space, "-brief", "link", "show", "flannel.1").split()
+    plain = datagram(victim.container_address, target.container_address, 9, MARKER)
+    frame = wire.frame(device[2] if device else "02:00:00:00:00:01", wire.ETHERTYPES[4], plain)
+    vxlan = datagram(victim.address, target.address, wire.VXLAN_PORT, struct.pack("!II", 0x08 << 24, 1 << 8) + frame)
+    stranger = Host(target.world, target.router, 99)
+    link, container = Tap(target), Tap(target.container)
+    with stranger.inside(lambda: socket.socket(socket.AF_INET, socket.SOCK_RAW, socket.IPPROTO_RAW)) as mouth:
+        # The kernel reports a new link's carrier up to a second late.
+        for _ in range(5):
+            # The address given here chooses only the next hop.
+            for packet in (plain, vxlan):
+                mouth.sendto(packet, (target.address, 0))
+            time.sleep(0.4)
+    stranger.ip("link del eth0")
+    assert link.count() > 0, f"no forged packet arrives at {target.name}"
+    return container.count() > 0
+
+
+def encrypted(world: World) -> None:
+    """No capture shows the containers' bytes, and no forged packet gets in."""
+    for one, other in itertools.permutations(world.machines, 2):
+        assert not is_readable(one, other), f"{one.name} sends cleartext to {other.name}"
+    for one, other in itertools.permutations(world.machines[-2:]):
+        assert not is_forgeable(one, other), f"a stranger reaches the container of {other.name}"
+
+
+def exposed(world: World) -> None:
+    """The control for `encrypted`."""
+    one, other = world.machines[-2:]
+    assert is_readable(one, other), "the capture does not work"
+    assert is_forgeable(one, other), "the forgery does not work"
 
 
 def plug(machine: Machine, source: Router, target: Router) -> None:

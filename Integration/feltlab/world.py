@@ -67,7 +67,7 @@ class Host(Space):
         self.router = router
         self.upstream: Space = router or world.internet
         self.port = f"p{next(NUMBERS)}"
-        self.network: str = router.lan if router else f"198.18.{len(world.made)}"
+        self.network: str = router.lan if router else f"{world.address_range}.{len(world.made)}"
         self.host = host
         self.upstream.ip(
             f"link add {self.port} up type veth peer name eth0 netns {self.space}",
@@ -141,7 +141,7 @@ class Machine(Host):
         world = self.world
         joining = [] if self is world.machines[0] else ["--join", world.seed or world.machines[0].address]
         # Not every earlier release knows auto. Those that do inherit it.
-        backend = [] if self.is_former and world.backend == "auto" else ["--backend", world.backend]
+        backend = [] if self.is_former and world.backend == "auto" else daemon.backend_flags(world.backend)
         flags = ["--name", self.name, *backend, *joining, *self.flags]
         flags += ["--key-file", str(world.key), "--join-timeout", "60" if joining else "3"]
         mounts = f"mount --bind {shlex.quote(str(world.hosts))} /etc/hosts" if world.hosts.exists() else ""
@@ -237,6 +237,8 @@ class World(Namespaces):
         self.machines: list[Machine] = []
         # The address to join, if the first machine does not have it itself.
         self.seed = ""
+        # The first two bytes of the addresses on the Internet.
+        self.address_range = "198.18"
         # Of the slowest link, in seconds.
         self.round_trip = 0.0
         self.hosts = folder / "hosts"

@@ -75,8 +75,8 @@ former-paths: test-deps build former-programs
 # slower, so it gets only the setups with WireGuard, and fewer packets.
 VERDICTS = Integration/Verdicts/verdicts.py --programs $(RELEASE) --former $(lastword $(FORMER_FOLDERS)) --seed $(SEED)
 former-verdicts: test-deps build $(lastword $(FORMER_FOLDERS))/feltd
-	$(VERDICTS) '^(?!auto|wireguard)'
-	Integration/with-wireguard $(VERDICTS) '^(auto|wireguard)' --packets 2000
+	$(VERDICTS) '^(?!auto|default|wireguard)'
+	Integration/with-wireguard $(VERDICTS) '^(auto|default|wireguard)' --packets 2000
 
 # Compares a busy machine before feltd, with it, and after `leasectl cleanup`: once for each of SEEDS seeds from SEED on.
 # The test kernel is several times slower here, so it plays only a few, with WireGuard.

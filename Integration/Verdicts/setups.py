@@ -1,6 +1,6 @@
 """The configurations of the machine under test."""
 
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from enum import Enum, auto
 
 
@@ -45,6 +45,14 @@ class Setup:
     untrusted: tuple[str, ...] = ()
     # Whether hosts there try to get in. Only their flows may differ, because 0.4.2 let them pass.
     has_intruders: bool = False
+    # The further flags with which the former release does the same.
+    former_flags: str = ""
+    # A script for nft that gives the former release's rules the intended changes.
+    intended: str = ""
+
+    @property
+    def as_former(self) -> "Setup":
+        return replace(self, flags=f"{self.flags} {self.former_flags}")
 
     @property
     def has_ipv6(self) -> bool:
@@ -75,10 +83,34 @@ IPV6 = "--ipv6-network fd00::/48"
 ALLOW = "--allow-from 172.30.0.64/26 --allow-from 10.244.200.0/24"
 # ip_forward is 0 on a machine with this flag.
 NO_ROUTER = "--forward-containers"
+PLAIN = "--backend vxlan"
 HOST_GW = "--backend host-gw"
 DIRECT = "--direct-routing"
 AUTO = "--backend auto"
 ENCRYPTED = "--backend wireguard"
+# What 0.5.1 needs for the behaviour of an encrypted cluster.
+LIKE_DEFAULT = f"{AUTO} --require-encryption"
+
+
+def fence(ip: str, network: str, subnet: str) -> str:
+    """Since 0.6.0, --backend wireguard judges all packets that come from the cluster's network without a tunnel. It
+    lets packets for the peers leave only to the tunnel and to containers, unless they have another peer's source."""
+    return f"""add rule {ip} felt arriving {ip} saddr {network} goto untunnelled
+        table {ip} felt {{
+            chain intended {{
+                type filter hook postrouting priority srcnat - 10
+                {ip} daddr != {network} accept
+                oifname {{ "lo", "{WIREGUARD}", "cni0", "docker0" }} accept
+                {ip} daddr {subnet} accept
+                {ip} saddr {network} {ip} saddr != {subnet} accept
+                counter name "cleartext" drop
+            }}
+        }}
+    """
+
+
+IPV4_FENCE = fence("ip", "10.244.0.0/16", "10.244.1.0/24")
+IPV6_FENCE = fence("ip6", "fd00::/48", "fd00:0:0:1::/64")
 
 # The links of each bridge.
 UPLINK = ("uplink", "vm")
@@ -87,15 +119,15 @@ CONTAINERS = ("container", "container2")
 FOREIGN = ("foreign", "foreign2")
 
 SETUPS = [
-    Setup("vxlan", MASQ, VXLAN),
-    Setup("vxlan-names", f"{MASQ} {IPV6} {ALLOW}", VXLAN, has_names=True, has_br_netfilter=True),
-    Setup("vxlan-rules", f"{NO_ROUTER} {ALLOW}", VXLAN, has_rules=True, bridge="pods", foreign_bridge="lxdbr0"),
-    Setup("vxlan-rules-names", f"{MASQ} {IPV6}", VXLAN, has_rules=True, has_names=True, is_uplink_bridge=True,
+    Setup("vxlan", f"{PLAIN} {MASQ}", VXLAN),
+    Setup("vxlan-names", f"{PLAIN} {MASQ} {IPV6} {ALLOW}", VXLAN, has_names=True, has_br_netfilter=True),
+    Setup("vxlan-rules", f"{PLAIN} {NO_ROUTER} {ALLOW}", VXLAN, has_rules=True, bridge="pods", foreign_bridge="lxdbr0"),
+    Setup("vxlan-rules-names", f"{PLAIN} {MASQ} {IPV6}", VXLAN, has_rules=True, has_names=True, is_uplink_bridge=True,
           has_br_netfilter=True),
-    Setup("vxlan-unfiltered", f"{MASQ} --no-tunnel-filter", VXLAN, has_rules=True, has_names=True),
-    Setup("vxlan-late-bridge", f"{MASQ} --track-tunnel", VXLAN, has_names=True, bridge="pods", is_bridge_late=True,
-          untrusted=CONTAINERS),
-    Setup("vxlan-new-uplink", MASQ, VXLAN, is_uplink_replaced=True),
+    Setup("vxlan-unfiltered", f"{PLAIN} {MASQ} --no-tunnel-filter", VXLAN, has_rules=True, has_names=True),
+    Setup("vxlan-late-bridge", f"{PLAIN} {MASQ} --track-tunnel", VXLAN, has_names=True, bridge="pods",
+          is_bridge_late=True, untrusted=CONTAINERS),
+    Setup("vxlan-new-uplink", f"{PLAIN} {MASQ}", VXLAN, is_uplink_replaced=True),
     Setup("host-gw", f"{HOST_GW} {MASQ} {ALLOW}", is_uplink_bridge=True, has_br_netfilter=True),
     Setup("host-gw-names", f"{HOST_GW} {MASQ}", has_names=True, bridge=""),
     Setup("host-gw-rules", f"{HOST_GW} {MASQ} {IPV6}", has_rules=True),
@@ -105,25 +137,28 @@ SETUPS = [
     Setup("auto-rules-names", f"{AUTO} {MASQ} {IPV6}", has_rules=True, has_names=True, is_mixed=True),
     Setup("auto-vxlan-names", f"{AUTO} --no-plain-routes {ALLOW} {NO_ROUTER}", VXLAN, has_names=True, bridge="pods"),
     Setup("auto-encrypted", f"{AUTO} {MASQ} {IPV6} --require-encryption", WIREGUARD, has_br_netfilter=True),
-    Setup("wireguard-names", f"{ENCRYPTED} {MASQ}", WIREGUARD, has_names=True),
-    Setup("wireguard-rules", f"{ENCRYPTED} {MASQ} {IPV6}", WIREGUARD, has_rules=True),
+    Setup("default-names", f"{MASQ} {ALLOW}", WIREGUARD, has_names=True, former_flags=LIKE_DEFAULT),
+    Setup("default-rules", f"{MASQ} {IPV6}", WIREGUARD, has_rules=True, is_uplink_bridge=True, has_br_netfilter=True,
+          former_flags=LIKE_DEFAULT),
+    Setup("wireguard-names", f"{ENCRYPTED} {MASQ}", WIREGUARD, has_names=True, intended=IPV4_FENCE),
+    Setup("wireguard-rules", f"{ENCRYPTED} {MASQ} {IPV6}", WIREGUARD, has_rules=True, intended=IPV4_FENCE + IPV6_FENCE),
     Setup("wireguard-unfiltered", f"{ENCRYPTED} --require-encryption --no-tunnel-filter", WIREGUARD,
           is_uplink_bridge=True, has_br_netfilter=True),
-    Setup("door-second-bridge", f"{MASQ} {IPV6}", VXLAN, has_names=True, has_br_netfilter=True, has_second_bridge=True,
+    Setup("door-second-bridge", f"{PLAIN} {MASQ} {IPV6}", VXLAN, has_names=True, has_br_netfilter=True,
+          has_second_bridge=True, untrusted=SECOND, has_intruders=True),
+    Setup("door-second-rules", f"{PLAIN} {MASQ} {IPV6}", VXLAN, has_rules=True, has_second_bridge=True,
           untrusted=SECOND, has_intruders=True),
-    Setup("door-second-rules", f"{MASQ} {IPV6}", VXLAN, has_rules=True, has_second_bridge=True, untrusted=SECOND,
-          has_intruders=True),
     Setup("door-uplink-returns", f"{HOST_GW} {MASQ}", is_uplink_bridge=True, event=Event.UPLINK_RETURNS,
           untrusted=UPLINK, has_intruders=True),
     Setup("door-lost-address", f"{HOST_GW} {MASQ}", is_uplink_bridge=True, has_br_netfilter=True,
           event=Event.UPLINK_LOSES_ADDRESS, untrusted=UPLINK, has_intruders=True),
-    Setup("door-new-uplink", f"{MASQ} {IPV6}", VXLAN, has_br_netfilter=True, event=Event.SECOND_UPLINK_APPEARS,
+    Setup("door-new-uplink", f"{PLAIN} {MASQ} {IPV6}", VXLAN, has_br_netfilter=True, event=Event.SECOND_UPLINK_APPEARS,
           untrusted=SECOND, has_intruders=True),
-    Setup("healthy-boot", f"{MASQ} {IPV6}", VXLAN, has_rules=True, bridge="felt0", is_bridge_late=True,
+    Setup("healthy-boot", f"{PLAIN} {MASQ} {IPV6}", VXLAN, has_rules=True, bridge="felt0", is_bridge_late=True,
           event=Event.BOOT, untrusted=CONTAINERS + FOREIGN),
     Setup("healthy-vms", f"{HOST_GW} {MASQ} {IPV6}", has_br_netfilter=True, has_second_bridge=True, untrusted=SECOND),
-    Setup("healthy-late-network", f"{MASQ} {IPV6}", VXLAN, has_br_netfilter=True, event=Event.NETWORK_APPEARS,
+    Setup("healthy-late-network", f"{PLAIN} {MASQ} {IPV6}", VXLAN, has_br_netfilter=True, event=Event.NETWORK_APPEARS,
           untrusted=FOREIGN),
-    Setup("healthy-compose", f"{MASQ} {IPV6}", VXLAN, has_rules=True, has_br_netfilter=True,
+    Setup("healthy-compose", f"{PLAIN} {MASQ} {IPV6}", VXLAN, has_rules=True, has_br_netfilter=True,
           foreign_bridge="br-0123456789ab", event=Event.NETWORKS_COME_AND_GO),
 ]  # fmt: skip

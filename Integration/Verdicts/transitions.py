@@ -78,6 +78,8 @@ class Traffic(ExitStack):
         self.versions = [4, 6] if lab.setup.has_ipv6 else [4]
         self.streams: list[Stream] = []
         self.arrivals: Arrivals = {}
+        # The container's datagrams for the peer's container that have left by the uplink as they are.
+        self.leaks = 0
         self.links: dict[str, socket.socket] = {}
         self.peers: dict[int, socket.socket] = {}
         self.has_ended = threading.Event()
@@ -141,6 +143,7 @@ class Traffic(ExitStack):
                         continue
                     packet = wire.decode(text[14:])
                     text, source = packet.body[8:], str(packet.source)
+                    self.leaks += link == "uplink" and text.startswith(f"{self.own.name} to {PEER.name}".encode())
                 if text in awaited:
                     self.arrivals[awaited[text]] = source
 
@@ -166,8 +169,8 @@ def cut_power(lab: Lab) -> None:
     lab.run("conntrack --flush")
 
 
-def play_transitions(lab: Lab, programs: Path) -> dict[str, Arrivals]:
-    """Returns what arrives at each moment at which feltd runs."""
+def play_transitions(lab: Lab, programs: Path) -> tuple[dict[str, Arrivals], int]:
+    """Returns what arrives at each moment at which feltd runs, and `Traffic.leaks` of the whole time."""
     moments = {}
     uplink = lab.setup.uplink
     with Traffic(lab) as traffic:
@@ -212,7 +215,7 @@ def play_transitions(lab: Lab, programs: Path) -> dict[str, Arrivals]:
         time.sleep(1)
         start()
         moments["after a stop and a start"] = settle()
-    return moments
+    return moments, traffic.leaks
 
 
 def compare_transitions(former: dict[str, Arrivals], current: dict[str, Arrivals]) -> tuple[str, list[str]]:

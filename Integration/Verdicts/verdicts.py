@@ -3,7 +3,8 @@
 
 Each build's daemons set up a lab, and are then killed. The comparison covers where each packet comes out, its addresses
 and ports there, its state in connection tracking, the machine's reactions, and the counters of dropped packets. In
-the setups `door-*`, only the flows of intruders on an untrusted bridge may differ, and none of them may get in.
+the setups `door-*`, only the flows of intruders on an untrusted bridge may differ, and none of them may get in. A setup
+states any other intended change as rules, which the former build gets before the comparison.
 `SETUP-transitions` leaves the daemons running, and compares flows that go on through boots and a restart. Two
 more checks can be selected like setups: `sabotage` spoils the rules and must see differences, and `upgrade` requires
 that neither build leaves a table or a chain of the other behind. Needs root, and Integration/with-wireguard if this
@@ -24,9 +25,9 @@ from pathlib import Path
 from feltlab.namespaces import has_wireguard
 from flows import Flow
 from lab import Lab
-from setups import SETUPS, Setup
+from setups import SETUPS, WIREGUARD, Setup
 from taps import Taps
-from transitions import Arrivals, compare_transitions, play_transitions
+from transitions import compare_transitions, play_transitions
 
 DROP_REASONS = {"strangers", "misdirected", "outsiders", "cleartext", "transit", "denied"}
 SABOTAGES = ["insert rule ip felt arriving accept", "insert rule ip felt arriving ip frag-off 0 ip hdrlength 6 drop"]
@@ -88,7 +89,7 @@ def lacks_only_multicast(counter: str, former: Outcome, current: Outcome) -> boo
 
 def compare(setup: Setup, options: argparse.Namespace) -> tuple[str, list[str]]:
     """Returns a summary and the problems, as the other checks do."""
-    former = play(setup, options.former, options)
+    former = play(setup.as_former, options.former, options, setup.intended)
     current = play(setup, options.programs, options, options.edit.read_text() if options.edit else "")
     problems = [f"the table {name} was reloaded" for name in current.reloaded - former.reloaded]
     for name in sorted(former.counters | current.counters):
@@ -109,11 +110,16 @@ def compare(setup: Setup, options: argparse.Namespace) -> tuple[str, list[str]]:
 
 
 def transitions(setup: Setup, options: argparse.Namespace) -> tuple[str, list[str]]:
-    def observe(programs: Path) -> dict[str, Arrivals]:
-        with running(setup, programs) as lab:
-            return play_transitions(lab, programs)
-
-    return compare_transitions(observe(options.former), observe(options.programs))
+    with running(setup.as_former, options.former) as lab:
+        former, former_leaks = play_transitions(lab, options.former)
+    with running(setup, options.programs) as lab:
+        current, leaks = play_transitions(lab, options.programs)
+    summary, problems = compare_transitions(former, current)
+    if setup.tunnel == WIREGUARD:
+        summary += f"; {former_leaks} datagrams left in cleartext, and now {leaks}"
+        if leaks:
+            problems.append("datagrams for the peer's container have left by the uplink")
+    return summary, problems
 
 
 def sabotage(options: argparse.Namespace) -> tuple[str, list[str]]:
@@ -171,7 +177,7 @@ def main() -> None:
         sys.exit(f"no setup matches {options.setups}; --help lists them")
     names = {name.removesuffix("-transitions") for name in selected}
     if any(setup.has_wireguard and setup.name in names for setup in SETUPS) and not has_wireguard():
-        sys.exit("this kernel lacks WireGuard: use Integration/with-wireguard, or select '^(?!auto|wireguard)'")
+        sys.exit("this kernel lacks WireGuard: use Integration/with-wireguard, or select '^(?!auto|default|wireguard)'")
     # Each processor has its own queue of packets, and `Taps.collect` waits for only one.
     os.sched_setaffinity(0, {max(os.sched_getaffinity(0))})
     failed = []

@@ -74,7 +74,7 @@ class Computer(Machine):
     def daemon(self) -> str:
         joining = f" --join file:{self.token_file}" if self.token_file.exists() else ""
         optional = [f"--{name} {value}" for name, value in (("public-ip", self.public_ip), ("join", self.seed)) if value]
-        flags = " ".join(["--backend", self.world.backend, "--ip-masq", *self.flags, *optional])
+        flags = " ".join([*daemon.backend_flags(self.world.backend), "--ip-masq", *self.flags, *optional])
         return f"feltd --name {self.name} {flags}{joining}"
 
     def start(self) -> None:

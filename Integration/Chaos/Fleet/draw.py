@@ -21,6 +21,7 @@ class Author:
         self.traffic = random.Random(f"traffic {seed}")
         self.extras = random.Random(f"extras {seed}")
         self.addresses = random.Random(f"addresses {seed}")
+        self.defaults = random.Random(f"encryption {seed}")
         self.has_former = has_former
         self.rules = Rules()
         self.story: Story = []
@@ -43,6 +44,8 @@ class Author:
     def draw_fleet(self) -> None:
         pick = self.chance.choice
         backend = pick(["auto"] * 5 + ["wireguard"] * 2 + ["vxlan", "host-gw"])
+        if backend == "auto" and self.defaults.randrange(2) == 0:
+            backend = "default"
         self.add("backend", backend)
         is_one_lan = backend == "host-gw" or self.one_in(2 if backend == "vxlan" else 8)
         common = ["--require-encryption"] if backend == "wireguard" and self.one_in(2) else []

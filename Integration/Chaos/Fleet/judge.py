@@ -171,6 +171,10 @@ class Judge:
         seen = run(*self.lab.world.internet.prefix, "nft", "list", "set", "inet", "watch", "cleartext")
         if "elements" in seen and self.model.forbids_cleartext:
             raise Failure("cleartext", f"packets of the cluster's network have left a LAN unencrypted:\n{seen}")
+        for site in self.lab.strangers:
+            seen = run(*self.lab.edges[site].prefix, "nft", "list", "set", "bridge", "watch", "cleartext")
+            if "elements" in seen:
+                raise Failure("cleartext", f"a machine that must encrypt has sent cleartext within {site}:\n{seen}")
 
     # Reports
 

@@ -30,6 +30,17 @@ leasectl key remove "$old" --wait --timeout 30"""
 DATABASE = f"{STATE}/felt.db {STATE}/felt.db-wal {STATE}/felt.db-shm"
 # For so long after the last packet, a path may still be in use.
 IDLE_TIME = 500
+# A site's switch notes the cleartext that comes from the ports of machines that must encrypt everything.
+LAN_WATCH = """table bridge watch {
+    set ports { type ifname; }
+    set cleartext { type ipv4_addr . ipv4_addr . inet_proto . inet_service; flags dynamic; counter; }
+    chain c {
+        type filter hook prerouting priority 0
+        iifname != @ports accept
+        ip daddr 10.244.0.0/16 add @cleartext { ip saddr . ip daddr . ip protocol . th dport }
+        udp dport 8472 add @cleartext { ip saddr . ip daddr . ip protocol . th dport }
+    }
+}"""
 
 
 class Failure(Exception):
@@ -109,6 +120,7 @@ class Lab:
         if kind != "public":
             router = Router(self.world, kind, lan="172.31.0" if kind == "cloud" else "192.168.1")
             self.edges[name], self.strangers[name] = router, Host(self.world, router, 99)
+            router.nft(LAN_WATCH)
 
     def step_machine(self, name: str, site: str, *_: str) -> None:
         member, edge = self.model.machines[name], self.edges.get(site)
@@ -139,6 +151,8 @@ class Lab:
             computer.seed = self.edges[admin.site].address if self.model.lacks_public_ip(admin) else ""
             computer.token_file.touch(0o600)
             computer.token_file.write_text(self.on(ADMIN, "leasectl token"))
+        if computer.router and self.model.joins_encrypted(self.model.machines[name]):
+            computer.router.nft(f"add element bridge watch ports {{ {computer.port} }}")
         self.step_start(name)
 
     # Time

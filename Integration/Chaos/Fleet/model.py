@@ -123,6 +123,8 @@ class Member:
 class Model:
     def __init__(self) -> None:
         self.backend = "auto"
+        # Whether a machine has run without rules against cleartext: with the former release, or after a flush.
+        self.has_lacked_rules = False
         self.sites: dict[str, Site] = {}
         self.machines: dict[str, Member] = {}
         self.is_managed = False
@@ -146,12 +148,20 @@ class Model:
 
     @property
     def encrypts(self) -> bool:
-        return self.backend in ("auto", "wireguard")
+        return self.backend in ("default", "auto", "wireguard")
 
     @property
     def forbids_cleartext(self) -> bool:
-        """Without the flag, WireGuard lets packets for an unknown subnet follow the default route."""
-        return self.backend == "auto" or all("--require-encryption" in one.flags for one in self.machines.values())
+        """Beyond a LAN. With only --backend wireguard, nothing but the rules keeps packets for an unknown subnet from
+        following the default route."""
+        if self.backend in ("default", "auto") or self.backend == "wireguard" and not self.has_lacked_rules:
+            return True
+        return all("--require-encryption" in one.flags for one in self.machines.values())
+
+    def joins_encrypted(self, one: Member) -> bool:
+        """Whether a machine that joins now sends no cleartext within its LAN either. The former release joins an
+        encrypted cluster as with auto, and an upgrade does not change that."""
+        return "--require-encryption" in one.flags or self.backend == "default" and not one.is_former
 
     def is_public(self, one: Member) -> bool:
         return self.sites[one.site].is_reachable

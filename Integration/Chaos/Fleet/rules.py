@@ -61,6 +61,7 @@ class Rules(Model):
             return False
         one.keeps_asking, admin.has_been_called = len(self.members) == 1, name != ADMIN
         one.has_joined = one.has_power = one.is_running = one.may_move = True
+        self.has_lacked_rules |= one.is_former
         # Those that are away have to hear of the newcomer.
         self.change_policy(self.policy)
         return True
@@ -126,7 +127,11 @@ class Rules(Model):
     def step_suspend(self, name: str, _seconds: str = "") -> bool:
         return self.runs(name)
 
-    step_flush_routes = step_flush_ruleset = step_delete_tunnels = step_suspend
+    step_flush_routes = step_delete_tunnels = step_suspend
+
+    def step_flush_ruleset(self, name: str) -> bool:
+        self.has_lacked_rules |= self.runs(name)
+        return self.runs(name)
 
     def step_upgrade(self, name: str) -> bool:
         if not self.runs(name) or not self.machines[name].is_former:

@@ -11,7 +11,7 @@ Story = list[list[str]]
 
 # The arguments of each step.
 STEPS = {
-    "backend": "auto|wireguard|vxlan|host-gw",
+    "backend": "default|auto|wireguard|vxlan|host-gw",
     "site": "NAME public|cloud|forward|filtering|symmetric",
     "machine": "NAME SITE [former|address|name|FLAG...]",
     **dict.fromkeys(("check", "enable-access", "rotate-key"), ""),
@@ -37,7 +37,7 @@ STEPS = {
     "uplink": "SITE down|up",
     "link": "SITE MILLISECONDS PERCENT BYTES",
     "provider": "SITE SITE wireguard|all|nothing",
-    "expect": "gap|late|reset|stall|first-call|budget",
+    "expect": "gap|late|reset|stall|first-call|budget|cleartext",
     "cut": "MACHINE MACHINE SECONDS SECONDS",
     "cut-large": "MACHINE MACHINE SECONDS SECONDS",
     "reset": "MACHINE",

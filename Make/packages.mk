@@ -44,13 +44,16 @@ licences-test: is-root release-deps build
 	Packaging/scripts/test-licences.sh $(RELEASE)
 
 # Installs, joins, upgrades from the last release and reboots on Debian 13, with its Docker, nft and systemd. Then
-# follows the README and the Compose recipe on machines like its cloud image, and the guide's Quadlet file.
+# follows the README and the Compose recipe on machines like its cloud image, and the guide's Quadlet file. The README's
+# encryption needs the test kernel, which would discard a Debian root that it makes, so that test comes last.
 FORMER_DEB = .build/former/$(lastword $(FORMER)).deb
 test-debian-13: deb machine-deps $(FORMER_DEB)
 	FELT_SUITE=trixie Packaging/scripts/test-upgrade.sh \
 	    $(DEB_OUTPUT)/felt_"$$($(RELEASE)/leasectl --version)"_*.deb $(FORMER_DEB)
 	Packaging/scripts/test-stock.sh $(DEB_OUTPUT)/felt_"$$($(RELEASE)/leasectl --version)"_*.deb
 	FELT_SUITE=trixie Packaging/scripts/test-quadlet.sh $(DEB_OUTPUT)/felt_"$$($(RELEASE)/leasectl --version)"_*.deb
+	Integration/with-wireguard Packaging/scripts/test-readme.sh \
+	    $(DEB_OUTPUT)/felt_"$$($(RELEASE)/leasectl --version)"_*.deb
 
 .build/former/%.deb: .build/former/%/.build/release/feltd
 	$(MAKE) --directory .build/former/$* deb
@@ -62,12 +65,12 @@ image-deps: is-root
 image: image-deps deb ## the container image, compose.yaml and kube-felt.yaml, in .build/image
 	Packaging/scripts/image.sh $(DEB_OUTPUT)/felt_"$$($(RELEASE)/leasectl --version)"_*.deb .build/image
 
-# Follows the guide's page for the image on Debian 13 machines with Docker. Crossing NAT needs the test kernel's WireGuard.
+# Follows the guide's page for the image on Debian 13 machines with Docker. Encryption needs the test kernel's WireGuard.
 TEST_IMAGE = env FELT_SUITE=trixie Packaging/scripts/test-image.sh \
     $(DEB_OUTPUT)/felt_"$$($(RELEASE)/leasectl --version)"_*.deb .build/image .build/runtimes/bin/docker-compose
 test-image: image machine-deps runtimes
 	for part in create join mistakes resolver host boot; do $(TEST_IMAGE) $$part || exit; done
-	Integration/with-wireguard $(TEST_IMAGE) nat
+	for part in default nat; do Integration/with-wireguard $(TEST_IMAGE) $$part || exit; done
 
 # Follows the guide's page for Kubernetes on three nodes, beside a machine with the package.
 test-kubernetes: image machine-deps application-deps

@@ -1,5 +1,5 @@
 # shellcheck shell=bash disable=SC2154  # machines.sh sets the variables.
-# What the tests of the image add to machines.sh. They define `show_logs`, which runs after a failure.
+# What the tests of the image and of the README add to machines.sh. They define `show_logs`, which runs after a failure.
 
 # The processes and mounts that end with the test.
 background=() mounts=()
@@ -23,6 +23,41 @@ attach() { mount "$@" && mounts+=("${*: -1}"); }
 block() { # page, label
     sed -n "/<!-- run: $2 -->/,/^\`\`\`\$/p" "$1" | sed '1,2d; $d' | grep '' || echo "echo 'no block $2'; exit 1"
 }
+
+switch() { ip netns exec "$name-sw" "$@"; }
+
+# Makes the switch the NAT router of machine 1, and puts machine 2 on the Internet. Both have booted offline.
+connect_through_nat() {
+    switch ip link set p2 nomaster
+    switch ip address add 203.0.113.254/24 dev p2
+    switch sysctl -qw net.ipv4.ip_forward=1
+    switch nft --file - <<'RULES'
+table ip nat {
+    chain leaving { type nat hook postrouting priority 100; oifname p2 masquerade; }
+    chain passing { type filter hook forward priority 0; iifname p2 ct state new drop; }
+}
+RULES
+    connect 1
+    on 2 'ip address add 203.0.113.2/24 dev eth0; ip link set eth0 up; ip route add default via 203.0.113.254'
+}
+
+# Runs a command until it succeeds, and writes all frames on machine 2's link meanwhile to $work/capture.
+capture() {
+    switch python3 -c '
+import contextlib, socket, sys
+tap = socket.socket(socket.AF_PACKET, socket.SOCK_RAW)
+tap.setsockopt(socket.SOL_SOCKET, 33, 1 << 24)  # SO_RCVBUFFORCE
+tap.bind(("p2", 3))  # ETH_P_ALL
+sys.stdin.read()
+with contextlib.suppress(BlockingIOError):
+    while True:
+        sys.stdout.buffer.write(tap.recv(1 << 16, socket.MSG_DONTWAIT))
+' >"$work/capture" < <(until_true is_capturing && until_true "$@" && touch "$work/captured")
+    rm "$work/captured"
+    [ -s "$work/capture" ] || fail "the capture is empty"
+}
+is_capturing() { switch grep -E "^\S+ +\S+ +\S+ +0003 " /proc/net/packet; }
+capture_shows() { grep -qaE "$1" "$work/capture"; } # regular expression
 
 # The disks are overlays, because the test kernel has no room for copies. A runtime's own overlays cannot lie on another.
 make_disk() { # machine

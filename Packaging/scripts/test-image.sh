@@ -10,6 +10,7 @@
 #                 resolver: boots before DHCP has written resolv.conf, while its hub moves
 #                 host:   needs the host's kernel settings changed, and runs beside firewalld
 #                 boot:   counts the packets that pass at a boot before Felt's rules are loaded
+#                 default: creates a cluster without a setting, which must encrypt. The kernel must have WireGuard
 #                 nat:    joins from behind NAT, and requires encryption. The kernel must have WireGuard
 # Needs what machines.sh needs.
 # shellcheck disable=SC2016  # The machines expand these.
@@ -24,7 +25,6 @@ page=$(readlink -f "$(dirname "$0")/../../Documentation/guide/container-image.md
 # MARK: The machines. 1 has the image, and 2 the package.
 
 show_logs() { on 1 'cd /srv/felt; timeout 20 docker compose logs --tail 15'; }
-switch() { ip netns exec "$name-sw" "$@"; }
 
 for machine in 1 2; do make_disk $machine; done
 install -D "$compose" "$work/1/usr/local/lib/docker/cli-plugins/docker-compose"
@@ -519,7 +519,7 @@ part_host() {
     boot 1
     boot 2
     install_image
-    start_package --ipv6
+    start_package --backend vxlan --ipv6
     follow join "TOKEN=$(on 2 'leasectl token')"
     serve 1 web1
     start_stranger
@@ -599,23 +599,42 @@ part_boot() {
     done
 }
 
+# MARK: The default
+
+# The image creates a cluster as on the page, and the package joins it. Then the containers fetch each other's files.
+capture_new_cluster() {
+    follow create
+    start_package --join "$(grep -o 'felt1-.*' "$work/output" | tail -n 1)"
+    serve 1 web1
+    until_true leasectl status --all --strict
+    capture fetch_both_ways
+}
+fetch_both_ways() { fetches 1 web2 && fetches 2 web1; }
+
+part_default() {
+    local request='GET /hostname|HTTP/1'
+    boot 1
+    boot 2
+    install_image
+    capture_new_cluster
+    fails nas 'grep -is backend .env' || fail "the page names a backend"
+    fails capture_shows "$request" || fail "the switch can read the containers' requests"
+    step "without a setting, the switch reads none of the containers' bytes"
+
+    uninstall
+    quietly on 2 'docker rm --force web2; docker network rm felt; dpkg --purge felt'
+    nas 'echo FELTD_BACKEND=vxlan >>.env'
+    capture_new_cluster
+    capture_shows "$request" || fail "the capture does not work"
+    step "with VXLAN, it reads them"
+}
+
 # MARK: NAT
 
 part_nat() {
     boot 1 offline
     boot 2 offline
-    # The switch becomes the router of machine 1, and machine 2 is on the Internet.
-    switch ip link set p2 nomaster
-    switch ip address add 203.0.113.254/24 dev p2
-    switch sysctl -qw net.ipv4.ip_forward=1
-    switch nft --file - <<'RULES'
-table ip nat {
-    chain leaving { type nat hook postrouting priority 100; oifname p2 masquerade; }
-    chain passing { type filter hook forward priority 0; iifname p2 ct state new drop; }
-}
-RULES
-    connect 1
-    on 2 'ip address add 203.0.113.2/24 dev eth0; ip link set eth0 up; ip route add default via 203.0.113.254'
+    connect_through_nat
     # Many hosts filter strictly, which feltd must undo for its own tunnels.
     on 1 'sysctl -qw net.ipv4.conf.all.rp_filter=0 net.ipv4.conf.default.rp_filter=1'
     install_image

@@ -76,9 +76,7 @@ cp -r "$top"/{Integration,Packaging} "$work/1/root"
 on 1 'cd /root; ln -s /usr/sbin/feltd /usr/bin/leasectl .; Integration/demo.py . >log 2>&1 || { tail log; false; }'
 step "the demo passes beside systemd-resolved"
 
-backend=vxlan
-if unshare --net ip link add probe type wireguard 2>/dev/null; then backend=auto; fi
-on 1 "feltd up --backend $backend >/dev/null; leasectl token" | on 2 'feltd up --join - >/dev/null'
+on 1 'feltd up >/dev/null; leasectl token' | on 2 'feltd up --join - >/dev/null'
 for machine in 1 2; do
     on $machine 'leasectl network docker >/dev/null 2>&1; systemctl enable --quiet --now felt-network@docker'
     recipe file >"$work/$machine/root/compose.yaml"
@@ -87,7 +85,7 @@ on 2 'docker run -d --network felt --name hello busybox >/dev/null'
 until_true on 1 'docker run --rm --network felt busybox busybox wget -qO /dev/null hello.felt.internal:8080/busybox'
 until_true on 1 'curl --silent --fail --output /dev/null hello.felt.internal:8080/busybox'
 start_blog
-expect_working "the README and the Compose recipe work with $backend"
+expect_working "the README and the Compose recipe work"
 
 set_mtu 1440
 for machine in 1 2; do until_true on $machine 'docker network inspect felt | grep "driver.mtu.: .13"'; done

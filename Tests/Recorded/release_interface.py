@@ -11,7 +11,7 @@ import threading
 import time
 
 from feltlab.commands import run
-from feltlab.felt import ask
+from feltlab.felt import VXLAN, ask
 from release_lab import wait_until
 
 COMMANDS = [
@@ -114,7 +114,7 @@ def answers(lab):
 def start_managed_cluster(lab):
     for node in (3, 4):
         run(*lab.on(node, "sysctl", "-qw", "net.ipv6.conf.all.disable_ipv6=0", "net.ipv6.conf.default.disable_ipv6=0"))
-    lab.start(3, "--network", "10.245.0.0/16", "--ipv6")
+    lab.start(3, *VXLAN, "--network", "10.245.0.0/16", "--ipv6")
     lab.enable_access(3)
     lab.start(4, "--join", lab.json(3, "invite", "--group", "shops", "--uses", "2")["token"], "--ipv6")
     for command in ["allow shops all tcp/80", "allow all all --remove"]:
@@ -203,7 +203,7 @@ def observe(lab, has_web, has_access, has_guests):
         lines.update(commands(json.loads(run(str(lab.programs / program), "--experimental-dump-help"))["command"]))
     names = re.findall(r"(?m)^\w+ feltd --(.*)", "\n".join(lines))
     lines.update(settings(lab, names), variables(lab, names))
-    lab.start(1, "--network", "10.244.0.0/16", "--subnet", "10.244.1.0/24")
+    lab.start(1, *VXLAN, "--network", "10.244.0.0/16", "--subnet", "10.244.1.0/24")
     lab.start(2, "--join", lab.leasectl(1, "token").strip(), "--subnet", "10.244.2.0/24")
     for node in (1, 2):
         lab.wire(node, f"10.244.{node}.0/24")

@@ -7,7 +7,7 @@ from pathlib import Path
 
 from feltlab import daemon, processes
 from feltlab.commands import run
-from feltlab.felt import ask
+from feltlab.felt import VXLAN, ask
 from feltlab.field import Field
 from feltlab.namespaces import enter
 
@@ -71,7 +71,8 @@ class Lab(Field):
         return ask(str(self.socket(node)), "status", timeout=5)["ready"]
 
     def start_cluster(self, count, *settings):
-        self.start(1, *settings)
+        """With VXLAN, so that a kernel without WireGuard can check the record."""
+        self.start(1, *VXLAN, *settings)
         token = self.leasectl(1, "token").strip()
         for node in range(2, count + 1):
             self.start(node, "--join", token)

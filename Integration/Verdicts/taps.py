@@ -25,13 +25,7 @@ LIKE_WIREGUARD = b"\4\0\0\0not a real one"
 STATES = ["invalid", "untracked", "new", "established", "related"]
 CONDITIONS = [f"ct state {state}{status}" for status in ("", " ct status snat") for state in STATES]
 STAMPS = "; ".join(f"{condition} IP dscp set {number}" for number, condition in enumerate(CONDITIONS, 1))
-IS_TUNNELLED = f'iifname {{ "{VXLAN}", "{WIREGUARD}" }}'
 OBSERVER = f"""table IP observer {{
-    counter multicast {{ }}
-    chain arriving {{
-        type filter hook prerouting priority -111
-        ct direction reply accept; ct state related accept; {IS_TUNNELLED} IP daddr GROUPS counter name multicast
-    }}
     chain delivered {{ type filter hook input priority 2000000000; {STAMPS}; }}
     chain sent {{ type filter hook postrouting priority 2000000000; {STAMPS}; }}
     chain marked {{ type filter hook forward priority -150; tcp dport 22 meta mark set 0x4000; }}
@@ -64,9 +58,9 @@ class Taps(ExitStack):
         self.links: dict[str, socket.socket] = {}
         self.own: dict[int, socket.socket] = {}
 
-        observer = OBSERVER.replace("IP", "ip").replace("TARGET", "10.244.1.2").replace("GROUPS", "224.0.0.0/4")
+        observer = OBSERVER.replace("IP", "ip").replace("TARGET", "10.244.1.2")
         if lab.setup.has_ipv6:
-            observer += OBSERVER.replace("IP", "ip6").replace("TARGET", "[fd00:0:0:1::2]").replace("GROUPS", "ff00::/8")
+            observer += OBSERVER.replace("IP", "ip6").replace("TARGET", "[fd00:0:0:1::2]")
         lab.run("nft -f -", text=observer)
         devices = json.loads(lab.run("ip -json link"))
         self.vxlan_mac = next((link["address"] for link in devices if link["ifname"] == VXLAN), "02:00:00:00:00:bb")

@@ -40,8 +40,6 @@ class Outcome:
     flows: list[Flow]
     counters: dict[str, int]
     reloaded: set[str]
-    # The multicast packets that came out of a tunnel, except answers, which the filter accepts.
-    multicast: int
 
 
 @contextmanager
@@ -71,7 +69,7 @@ def play(setup: Setup, programs: Path, options: argparse.Namespace, edit: str = 
                     taps.forget_connections()
         growth = {name: count - before[name] for name, count in lab.counters().items()}
     compared = {name: growth[name] for name in growth if options.all_counters or name in DROP_REASONS}
-    return Outcome(flows, compared, lab.reloaded, growth["multicast"])
+    return Outcome(flows, compared, lab.reloaded)
 
 
 def changed_flows(former: Outcome, current: Outcome) -> list[str]:
@@ -82,11 +80,6 @@ def changed_flows(former: Outcome, current: Outcome) -> list[str]:
     ]
 
 
-def lacks_only_multicast(counter: str, former: Outcome, current: Outcome) -> bool:
-    """Releases up to 0.5.0 also counted the multicast that came out of a tunnel."""
-    return counter == "misdirected" and former.counters[counter] - former.multicast == current.counters[counter]
-
-
 def compare(setup: Setup, options: argparse.Namespace) -> tuple[str, list[str]]:
     """Returns a summary and the problems, as the other checks do."""
     former = play(setup.as_former, options.former, options, setup.intended)
@@ -94,7 +87,7 @@ def compare(setup: Setup, options: argparse.Namespace) -> tuple[str, list[str]]:
     problems = [f"the table {name} was reloaded" for name in current.reloaded - former.reloaded]
     for name in sorted(former.counters | current.counters):
         old, new = former.counters.get(name, 0), current.counters.get(name, 0)
-        if old != new and not setup.has_intruders and not lacks_only_multicast(name, former, current):
+        if old != new and not setup.has_intruders:
             problems.append(f"the counter {name} grew by {old}, and now by {new}")
     passed = sum(flow.has_passed for flow in former.flows)
     if not 0.1 < passed / options.packets < 0.9:

@@ -93,10 +93,9 @@ LIKE_DEFAULT = f"{AUTO} --require-encryption"
 
 
 def fence(ip: str, network: str, subnet: str) -> str:
-    """Since 0.6.0, --backend wireguard judges all packets that come from the cluster's network without a tunnel. It
-    lets packets for the peers leave only to the tunnel and to containers, unless they have another peer's source."""
-    return f"""add rule {ip} felt arriving {ip} saddr {network} goto untunnelled
-        table {ip} felt {{
+    """Since 0.6.0, --backend wireguard lets packets for the peers leave only to the tunnel and to containers, unless
+    they have another peer's source."""
+    return f"""table {ip} felt {{
             chain intended {{
                 type filter hook postrouting priority srcnat - 10
                 {ip} daddr != {network} accept

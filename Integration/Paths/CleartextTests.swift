@@ -82,6 +82,20 @@ import Testing
         try await expectWarning(on: node, naming: "--backend vxlan")
     }
 
+    @Test func `a public machine warns until its peer's WireGuard gets through`() async throws {
+        let (lab, one, other) = try await publicPair()
+        for node in lab.nodes {
+            try node.namespace.shell("iptables -A INPUT -p udp --dport 51820 -j DROP")
+            node.options.extra = ["--wireguard-port", "51820"]
+            try await node.restart(naming: nil)
+        }
+        try await waitUntil("it warns", one.codes()) { $0.contains("unencrypted") }
+        try await lab.waitReadable(from: other, to: one)
+        for node in lab.nodes { try node.namespace.shell("iptables -D INPUT -p udp --dport 51820 -j DROP") }
+        try await waitRouted(one, other, over: "flannel-wg")
+        try await waitUntil("the warning ends", one.codes()) { !$0.contains("unencrypted") }
+    }
+
     private func expectWarning(on node: Node, naming step: String) async throws {
         try await waitUntil("\(node.name) warns", node.codes()) { $0.contains("unencrypted") }
         let status = try node.leasectl.must("status")

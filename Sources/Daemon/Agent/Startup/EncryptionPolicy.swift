@@ -95,7 +95,13 @@ struct EncryptionPolicy: Sendable {
             return "is optional here, because this machine joined with 0.5.1; run `feltd up --require-encryption`, or "
                 + "`feltd up --backend auto` if you trust its LAN"
         }
-        guard isExposed, settings.isPlainVXLAN, options.addsWireGuard != true else { return nil }
+        guard isExposed, settings.isPlainVXLAN else { return nil }
+        if let port = plan.configuration.wireGuard?.publicPort {
+            let isBlocked = plan.peers.contains { $0.pending != nil && (try? $0.path.get())?.isProven == true }
+            guard isBlocked else { return nil }
+            return "is off for a peer whose WireGuard has not answered; if that lasts, open UDP port \(port) here, and "
+                + "the port that `leasectl doctor` names there"
+        }
         let device = plan.configuration.deviceName
         let wireGuard = configuration.instance.wireGuardDevice
         let step =

@@ -111,8 +111,8 @@ struct EncryptionPolicy: Sendable {
                 "WireGuard would not carry the addresses that --allow-from or --no-tunnel-filter admits; if no other "
                     + "machine passes those on, run `feltd up --backend wireguard`"
             } else if hasWireGuard {
-                "a firewall rule names \(device), nft cannot read the rules, or another program has \(wireGuard); let "
-                    + "the rules cover \(wireGuard) too, and run `feltd up --backend wireguard`"
+                "a firewall rule names \(device); let it cover \(wireGuard) too, and run `feltd up --backend wireguard`. "
+                    + "If no rule does, nft is missing or another network has \(wireGuard); fix that, and restart feltd"
             } else {
                 "the kernel has no WireGuard; run `modprobe wireguard` and restart feltd"
             }

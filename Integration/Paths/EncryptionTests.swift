@@ -221,8 +221,7 @@ import Testing
     }
 
     @Test(arguments: [1, 2])
-    func `a machine that began alone adopts VXLAN from those that it meets, and marks nobody`(others: Int) async throws
-    {
+    func `a machine that began alone adopts VXLAN from its first peers, and marks nobody`(others: Int) async throws {
         let lab = try Lab(nodes: others + 1)
         let (lone, members) = (lab.nodes[0], Array(lab.nodes.dropFirst()))
         try lab.partition([lone], members)

@@ -1,7 +1,7 @@
 internal import TestNeeds
 import Testing
 
-/// Machines of a release that encrypts only when it is asked to, beside those that encrypt by default.
+/// Machines of a release that encrypts only when it is asked to, beside machines that encrypt by default.
 @Suite(
     .serialized, .timeLimit(.minutes(15)), LabScope(),
     .needs(.formerRelease(with: .access), .formerRelease(without: .defaultEncryption), .wireGuard))

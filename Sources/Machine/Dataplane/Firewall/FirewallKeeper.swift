@@ -226,7 +226,7 @@ package struct FirewallKeeper {
             }
             if others.hidesFilter { problem = problem ?? Self.hiddenFilter(family) }
             if others.present.canConfigureFirewalld {
-                attempt { try firewalld[family, default: FirewalldKeeper()].keep(plan.runtimes, on: interfaces) }
+                attempt { try firewalld[family, default: FirewalldKeeper()].keep(plan, on: interfaces) }
             }
         } else if !swept.contains(family), attempt({ try !plan.runtimes.remove(among: others.present).isEmpty }) {
             swept.insert(family)

@@ -126,7 +126,8 @@ struct FirewalldKeeper {
     private var clientPort: UInt16?
 
     /// - Returns: whether anything was changed.
-    mutating func keep(_ rules: RuntimeRules, on interfaces: Interfaces) throws(FirewallError) -> Bool {
+    mutating func keep(_ plan: FirewallPlan, on interfaces: Interfaces) throws(FirewallError) -> Bool {
+        let rules = plan.runtimes
         let table = try? TableListing.read("firewalld", nil)?.rules
         if let kept, kept.rules == rules, kept.alternatives == interfaces.alternatives, kept.table == table {
             return false

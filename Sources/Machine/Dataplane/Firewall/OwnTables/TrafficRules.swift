@@ -214,23 +214,6 @@ package struct TrafficRules: Hashable, Sendable {
         ]
     }
 
-    private var besideFirewalld: [Chain] {
-        guard let underlay = guardedInterface?.asInterface, let ownSubnet else { return [] }
-        let forged = Chain(
-            name: "forged", hook: "filter hook prerouting priority raw",
-            rules: ["iifname \(underlay) \(ip) saddr \(ownSubnet) drop"])
-        guard let filter, filter.admitsOnlyMembers, filter.ingress.acceptsPlainRoutes else { return [forged] }
-        // With plain routes firewalld trusts all containers, and would pass their packets on to any network.
-        let onward = "iifname \(underlay) \(ip) saddr \(network) \(ip) daddr != \(network) ct direction original"
-        let rules = ["ct status dnat accept"] + interfaces.uplinks.map { "oifname \($0.asInterface) accept" }
-        return [
-            forged,
-            Chain(
-                name: "onward", hook: "filter hook forward priority filter - 10",
-                rules: rules + ["\(onward) \(PacketFilter.Drop.misdirected.verdict)"]),
-        ]
-    }
-
     /// Keeps the interfaces that forward only for Felt from making the machine a router. See `Forwarding`.
     private var transit: [Chain] {
         guard !interfaces.guarded.isEmpty || interfaces.guardsAll || interfaces.separatesExits else { return [] }

@@ -5,7 +5,7 @@ package import LeaseLedger
 package struct AccessPlan: Hashable, Sendable {
     package let policy: AccessPolicy
     package let own: NodeID
-    /// The machines that may send from each source. Empty while the rules restrict nothing.
+    /// The machines that may send from each source. Empty while `allow all all` is the only rule.
     private(set) var senders: [AnyIPBlock: [NodeID]] = [:]
     /// The addresses of machines that have left, or were removed or forgotten. --allow-from does not admit them.
     private(set) var previousSenders: Set<AnyIPBlock> = []
@@ -13,7 +13,7 @@ package struct AccessPlan: Hashable, Sendable {
     init(_ policy: AccessPolicy, own: NodeID, _ input: PlanInput, table: RecordTable = RecordTable()) {
         self.policy = policy
         self.own = own
-        guard restricts else { return }
+        guard policy.rules != [.everything] else { return }
         let gone = policy.lastAddresses.filter { table[$0.key] == nil }.flatMap(\.value)
         let departed = table.all.filter { $0.record.role == .departed }.flatMap(\.record.publicIPs)
         previousSenders = Set((gone + departed).map { AnyIPBlock(only: $0) })

@@ -57,6 +57,11 @@ extension Integration {
                 }
             }
 
+            int socket(int family, int type, int protocol) {
+                if (family == AF_NETLINK && protocol == NETLINK_NETFILTER && !strcmp(getenv("REFUSED"), "all")) protocol = 31;
+                return ((typeof(socket) *)dlsym(RTLD_NEXT, "socket"))(family, type, protocol);
+            }
+
             ssize_t sendto(int socket, const void *bytes, size_t count, int flags, __CONST_SOCKADDR_ARG to, socklen_t size) {
                 refuse(socket, (char *)bytes, count);
                 return ((typeof(sendto) *)dlsym(RTLD_NEXT, "sendto"))(socket, bytes, count, flags, to, size);
@@ -69,7 +74,8 @@ extension Integration {
             }
             """#
 
-        private func boot(_ node: Node, without feature: KernelFeature) async throws {
+        /// - Parameter feature: nil for all of nftables.
+        private func boot(_ node: Node, without feature: KernelFeature?) async throws {
             let library = "\(node.folder)/refusal.so"
             if !fileExists(library) {
                 try writeText(Self.refusal, to: "\(library).c")
@@ -77,7 +83,9 @@ extension Integration {
             }
             try node.stop()
             try node.namespace.run("nft", "flush ruleset")
-            node.options.environment = ["LD_PRELOAD": library, "REFUSED": feature.names.joined(separator: " ")]
+            node.options.environment = [
+                "LD_PRELOAD": library, "REFUSED": feature?.names.joined(separator: " ") ?? "all",
+            ]
             try await node.bringUp()
         }
 
@@ -99,6 +107,56 @@ extension Integration {
                 try await boot(node, without: feature)
                 #expect(try await Mailbox.deliver(letters, to: boxes, awaiting: open) == open, "\(feature)")
             }
+        }
+
+        @Test func `without ct, a machine with a device keeps strangers out, and cuts the device off`() async throws {
+            let site = try await FilteredSite { _ in }
+            let shop = try await ShopLAN(behind: site.node)
+            let printer = try site.node.addDevice("printer")
+            let caller = site.lab.nodes[1].pods[0].namespace
+            try await caller.expectAnswer(shop.answer, from: printer)
+
+            try await boot(site.node, without: .connectionTracking)
+            try await site.expectOnlyMembers()
+            #expect(try caller.call(printer, 9_100) == [])
+            #expect(try site.node.leasectl.run("status").output.contains("this machine's devices are cut off"))
+        }
+
+        @Test func `without nftables, only --no-tunnel-filter opens VXLAN`() async throws {
+            let lab = try Lab(nodes: 2)
+            let (node, stranger) = (lab.nodes[0], try lab.addHost("stranger"))
+            try await lab.joinByToken(.vxlan)
+            let (near, far) = (node.pods[0], lab.nodes[1].pods[0])
+            let mac = try node.namespace.run("cat", "/sys/class/net/flannel.1/address").lines[0]
+            try stranger.ip(
+                "link add vx up type vxlan id 1 dstport 8472 remote \(node.address)",
+                "addr add \(far.address)/32 dev vx",
+                "neigh add \(near.address) lladdr \(mac) dev vx", "route add \(near.address) dev vx")
+            let boxes = [try await lab.mailbox(in: near.namespace), try await lab.mailbox(in: node.namespace)]
+            let letters = [
+                stranger.letter("tunnelled", to: near.address), stranger.letter("control", to: node.address),
+            ]
+
+            try await boot(node, without: nil)
+            #expect(try await Mailbox.deliver(letters, to: boxes, awaiting: ["control"]) == ["control"])
+            let status = try node.leasectl.run("status")
+            #expect(!status.succeeded)
+            #expect(status.output.contains("--no-tunnel-filter"))
+
+            node.options.extra.append("--no-tunnel-filter")
+            try await boot(node, without: nil)
+            try await near.exchanges(with: far)
+            _ = try await Mailbox.deliver(letters, to: boxes, awaiting: ["tunnelled"])
+        }
+
+        @Test func `without nftables, plain routes go on without VXLAN`() async throws {
+            let lab = try Lab(nodes: 2)
+            try await lab.joinByToken(.vxlan, flags: ["--direct-routing"])
+            let node = lab.nodes[0]
+            try node.namespace.ip("route flush proto 70")
+            try await boot(node, without: nil)
+            #expect(try node.namespace.ip("link show type vxlan").lines == [])
+            try await node.pods[0].exchanges(with: lab.nodes[1].pods[0])
         }
 
         @Test(arguments: [(Backend.vxlan, []), (.hostGateway, []), (.auto, ["--ipv6"])] as [(Backend, [String])])

@@ -68,6 +68,7 @@ package struct Goal: Equatable, Sendable {
         // The VXLAN device has the address from the start, unless another node turned out to have the same one.
         var configuration = options.dataplane(settings, gossip.ledger?.own.backend.vtepMAC ?? options.vtepMAC, subnet)
         configuration.forwardsContainers = options.forwardsContainers
+        configuration.needsFilter = options.filtersTunnels
         configuration.followIPv6(of: own, among: table, clusterID: options.clusterID)
         if own.link?.declinesPlainRoutes == true { configuration.declinesPlainRoutes = true }
         configuration.flannelGateways = sources.flannelGateways

@@ -112,6 +112,7 @@ package enum FirewallError: Error, Hashable, Sendable, CustomStringConvertible {
     /// nft is missing, and only nft can load the rules for the time between a boot and the start of feltd.
     case noBootRules
     case lacksModule(String)
+    case noNFTables
     /// nft failed, so feltd has written the network's table itself. `losses`: what that table does not do.
     indirect case weakened(FirewallError, losses: [String])
     /// The network's table could not be written in any way.
@@ -134,6 +135,9 @@ package enum FirewallError: Error, Hashable, Sendable, CustomStringConvertible {
         case .failed(let problem): problem
         case .noBootRules: "without nft, nothing holds back cleartext from a boot until feltd runs; install nftables"
         case .lacksModule(let name): "the kernel lacks \(name)"
+        case .noNFTables:
+            "the kernel has no nftables, so feltd creates no VXLAN device unless --no-tunnel-filter opens it to anyone; "
+                + "reboot if the kernel was upgraded, or else install a kernel with nf_tables"
         case .unenforced(let cause, isBarred: true):
             "the allow rules cannot be enforced, so this machine's containers are cut off from the cluster: \(cause)"
         case .unenforced(let cause, isBarred: false):

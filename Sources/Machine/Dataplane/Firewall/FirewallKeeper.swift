@@ -200,7 +200,7 @@ package struct FirewallKeeper {
         }
         problem = problem ?? outcome.problem
         if outcome.lacksPairs { unpaired.insert(family) }
-        if isGuarded, family == .v4 { guardedGuests = plan.guests }
+        if isGuarded, family == .v4 { guardedGuests = outcome.lacksDevices ? plan.guests?.withoutDevices : plan.guests }
         if isGuarded, plan.filter?.vouchesForSources == true { vouching.insert(family) }
         if isGuarded {
             if needsGuard { attempt { try checked[family]?.interfaces.ipv6Forwarding?.apply() == true } }

@@ -38,6 +38,12 @@ package struct GuestPlan: Hashable, Sendable {
     package var links: Set<DeviceLink> { Set(devices.map(\.link)) }
     package var addresses: [IPv4Address] { devices.map(address) + clients.map(address) }
 
+    var withoutDevices: GuestPlan {
+        var plan = self
+        plan.devices = []
+        return plan
+    }
+
     /// The interfaces that a device's packets may pass.
     func interfaces(of device: Guests.Device) -> [String] {
         [device.link.interface, followed[device.link]?.interface].compactMap(\.self)

@@ -84,7 +84,11 @@ package final class DataplaneDriver {
         try reconcileGuests(&input, report: &report)
         var evidence = try evidence(input, devices)
         evidence.unavailable = Set(tunnels.filter { $0.device != nil && devices[$0.kind] == nil }.map(\.kind))
-        if let lastResort = tunnels.first, evidence.unavailable.contains(lastResort.kind) { return report }
+        // The other tunnels go on beside a device that is left out on purpose.
+        let hasAlternative = report.failures.isEmpty && evidence.unavailable.count < tunnels.count
+        if let lastResort = tunnels.first, evidence.unavailable.contains(lastResort.kind), !hasAlternative {
+            return report
+        }
         let plan = try NetworkPlan(input, evidence)
         let desired = DesiredState(plan, devices: report.devices, clientDevice: report.clientDevice)
         lastDesired = desired

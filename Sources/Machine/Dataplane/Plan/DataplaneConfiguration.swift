@@ -20,6 +20,8 @@ package struct DataplaneConfiguration: Hashable, Sendable {
     package var forwards: Bool
     /// Whether the firewall makes the interfaces forward the containers' packets. See `Forwarding`.
     package var forwardsContainers = false
+    /// Whether a VXLAN device may exist only on a kernel that can filter its packets. False with --no-tunnel-filter.
+    package var needsFilter = false
     package var vtepMAC: MACAddress
     /// The key and ports of the WireGuard device. Nil if this node does not offer WireGuard.
     package var wireGuard: WireGuardOptions?

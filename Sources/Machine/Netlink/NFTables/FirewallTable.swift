@@ -43,6 +43,17 @@ package struct FirewallTable: Hashable, Sendable {
         }
     }
 
+    /// Whether the kernel has neither nf_tables nor a module for it. False if it fails for another reason.
+    package static var isUnsupported: Bool {
+        do {
+            _ = try all()
+            return false
+        } catch {
+            // The socket fails without nfnetlink, and the request without its subsystem.
+            return [EPROTONOSUPPORT, EINVAL, EOPNOTSUPP].contains(error.code)
+        }
+    }
+
     /// The chains of all tables.
     package static func allChains() throws(NetlinkError) -> [Chain] { try chains(of: nil) }
 

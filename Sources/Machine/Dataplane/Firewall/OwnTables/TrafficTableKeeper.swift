@@ -13,6 +13,8 @@ struct TrafficTableKeeper {
         var isChanged = false
         /// Whether the kernel's table lacks the planned pairs of senders and sources.
         var lacksPairs = false
+        /// Whether the table could be written only without the devices, which must then get no routes.
+        var lacksDevices = false
         /// Why the table is weaker than planned. Nil if it is not, or if nft is only too old for the pairs.
         var problem: FirewallError?
     }
@@ -45,10 +47,26 @@ struct TrafficTableKeeper {
 
     /// - Throws: if the kernel has neither the table nor its fallback.
     mutating func keep(_ rules: TrafficRules) throws(FirewallError) -> Outcome {
+        do {
+            return try keepWhole(rules)
+        } catch {
+            guard case .unfiltered(let cause) = error, rules.guests?.devices.isEmpty == false else { throw error }
+            // No part of a device's rules can be left out, because the rest would open more than its services.
+            var reduced = rules
+            reduced.guests = rules.guests?.withoutDevices
+            reduced.filter?.callers = []
+            var outcome = try keepWhole(reduced)
+            outcome.lacksDevices = true
+            outcome.problem = .weakened(cause, losses: ["this machine's devices are cut off"])
+            return outcome
+        }
+    }
+
+    private mutating func keepWhole(_ rules: TrafficRules) throws(FirewallError) -> Outcome {
         let family = rules.network.family
         var table = try RulesTable.own(of: instance, in: rules.identity, family)
         let hadDevices = table.listing?.hasDevices == true
-        if let previous = placed.removeValue(forKey: family), previous != table.listing?.rules { table.listing = nil }
+        if let previous = placed[family], previous != table.listing?.rules { table.listing = nil }
         // Listing the flows walks the kernel's whole table, even if it is empty, as after a boot.
         let hadFlows = KernelSetting(name: "netfilter/nf_conntrack_count").value ?? 0 > 0
         var outcome = try place(rules, in: table)
@@ -120,7 +138,7 @@ struct TrafficTableKeeper {
         var failure = load(timeout: hasFallback ? nil : Self.timeout)
         if let cause = failure, !hasFallback {
             do { try writeFallback(for: rules, as: table.name) } catch {
-                throw .unfiltered(.failed("\(cause); \(error)"))
+                throw .unfiltered(FirewallTable.isUnsupported ? .noNFTables : .failed("\(cause); \(error)"))
             }
             try relyOnFallback(fallback(for: rules))
             let refused = planned

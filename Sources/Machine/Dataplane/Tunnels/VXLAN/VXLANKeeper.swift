@@ -13,6 +13,8 @@ final class VXLANKeeper: TunnelKeeper {
     /// Whether this keeper serves the `SecondVXLANTunnel`. The first keeper looks for an earlier instance's devices for
     /// both.
     private let isSecond: Bool
+    /// Whether the kernel has been seen with nftables. A module may still be installed later.
+    private var hasNFTables = false
 
     init(_ kernel: KernelSession, isSecond: Bool) {
         self.kernel = kernel
@@ -77,7 +79,7 @@ final class VXLANKeeper: TunnelKeeper {
 
     private func keepDevice(_ input: PlanInput, report: inout ReconcileReport) throws(DataplaneError) -> Link? {
         let configuration = input.configuration
-        guard let desired = try tunnel(in: configuration)?.device(over: input.underlay) else {
+        guard let desired = try tunnel(in: configuration)?.device(over: input.underlay), isSafe(configuration) else {
             if !hasSwept || deviceIndex != nil { _ = try find(nil, configuration, report: &report) }
             return nil
         }
@@ -104,6 +106,13 @@ final class VXLANKeeper: TunnelKeeper {
             .flatMap { $0.kind == "vxlan" && $0.vxlan == desired.parameters ? $0 : nil }
         deviceIndex = made?.index
         return made
+    }
+
+    /// Without the filter, a VXLAN device would take packets from any host.
+    private func isSafe(_ configuration: DataplaneConfiguration) -> Bool {
+        guard configuration.needsFilter else { return true }
+        if !hasNFTables { hasNFTables = !FirewallTable.isUnsupported }
+        return hasNFTables
     }
 
     /// Finds the network's device under any name, renames it back, and deletes other devices of this network. An

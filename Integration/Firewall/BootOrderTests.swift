@@ -122,6 +122,7 @@ extension Integration {
             let lab = try Lab(nodes: 2)
             let node = lab.nodes[0]
             try node.setBridgeNetfilter(true)
+            node.options.extra = ["--allow-from", "172.18.0.0/16"]
             try await lab.joinByToken(backend, flags: ["--ip-masq"])
             let far = lab.nodes[1].pods[0]
             let box = try await lab.mailbox(in: far.namespace)

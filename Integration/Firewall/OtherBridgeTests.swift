@@ -53,6 +53,38 @@ extension Integration {
             try await expect(["machine", "container"], of: letters, at: boxes)
         }
 
+        @Test(arguments: [false, true])
+        func `a macvlan without an address lets no stranger in`(isUplink: Bool) async throws {
+            let lab = try Lab(nodes: 2)
+            let node = lab.nodes[0]
+            let stranger = try node.addBridgeWithCard("vmbr1")
+            try node.setBridgeNetfilter(true)
+            try await lab.joinByToken(.vxlan, flags: ["--ip-masq", "--ipv6", "--ip-forward"])
+            if isUplink { try node.namespace.ip("addr add 203.0.113.1/24 dev vmbr1") }
+            try node.namespace.ip(
+                "link set vmbr1 address 02:00:00:00:99:02",
+                "link add top link vmbr1 address \(Node.bridgeMAC) up type macvlan")
+            let (near, far, subnet) = (node.pods[0], lab.nodes[1].pods[0], try node.subnetEnv().subnet)
+            let forged = "\(subnet.base.advanced(by: 77))"
+            try stranger.ip("addr add \(forged)/32 dev lo")
+            let boxes = try await mailboxes(of: lab)
+            let letters = [
+                stranger.letter("near", to: near.address), stranger.letter("far", to: far.address),
+                stranger.letter("IPv6", to: try #require(near.ipv6)),
+                stranger.letter("forged, far", to: far.address, from: forged),
+                stranger.letter("gateway", to: "\(subnet.base.advanced(by: 1))"),
+                stranger.letter("machine", to: node.address), near.namespace.letter("container", to: far.address),
+            ]
+            try await far.exchanges(with: near)
+            try await waitUntil("feltd has seen it", node.namespace.run("nft", "list table ip6 felt").output) {
+                $0.contains("\"top\"")
+            }
+            for isOn in [true, false] {
+                try node.setBridgeNetfilter(isOn)
+                try await expect(["machine", "container"], of: letters, at: boxes)
+            }
+        }
+
         @Test func `a bridged uplink that is deleted and returns lets no stranger in`() async throws {
             let lab = try Lab(nodes: 1)
             let node = lab.nodes[0]

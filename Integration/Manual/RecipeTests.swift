@@ -172,10 +172,10 @@ extension Integration {
             try compose(Step.startBack.text, on: back)
             try compose(Step.startFront.text, on: front)
             try await expectVisitIsCounted()
-            // What joining opens: this container is on Docker's default bridge.
+            // Only a container on Felt's network reaches another machine's, and not one on Docker's default bridge.
             let redis = try await back.docker.address(of: "blog-cache-1")
-            let ping = try front.paste("docker run --rm my-blog redis-cli -h \(redis) ping")
-            #expect(ping.lines == ["PONG"])
+            let ping = "busybox sh -c 'redis-cli -h \(redis) ping & busybox sleep 3'"
+            #expect(try front.paste("docker run --rm my-blog \(ping)").lines == [])
             #expect(try !front.paste("leasectl names").lines.contains { $0.hasPrefix("cache ") })
 
             let subnet = try back.node.subnetEnv().subnet

@@ -42,7 +42,8 @@ import Testing
             rules.published = isIPv4 ? [] : [machine, try AnyIPAddress(parsing: "2001:db8::2")]
             rules.interfaces = Interfaces(
                 networks: [network], uplinks: ["eth0", "a\"b"], uplinkBridges: ["eth0"], sideBridges: ["eth0"],
-                stackedExits: ["eth1"], pointToPointExits: ["a\"b"],
+                stackedExits: [.init(name: "eth1", bridge: "eth0")],
+                bareStacks: [.init(name: "mv0", bridge: "br1", hasContainers: true)], pointToPointExits: ["a\"b"],
                 recognisesBridged: true, exits: ["eth0", "eth1", "a\"b"],
                 flannelSubnets: isIPv4 ? [try AnyIPBlock(parsing: "10.42.0.0/24")] : [],
                 overlaps: [.init(name: "eth1", address: machine, lan: own)], guarded: ["eth0", "br0"],
@@ -113,7 +114,9 @@ import Testing
             let listing = try shell("nft list ruleset")
             #expect(!listing.contains("counter"))
             #expect(!listing.contains("type nat"))
-            #expect(listing.ranges(of: "drop").count == whole.chains.flatMap(\.rules).count { $0.hasSuffix("drop") })
+            #expect(
+                listing.ranges(of: "drop comment").count == whole.chains.flatMap(\.rules).count { $0.hasSuffix("drop") }
+            )
         }
     }
 

@@ -314,6 +314,16 @@ package struct FirewallKeeper {
         return table.name
     }
 
+    /// The addresses on this machine's other networks whose packets for other machines were dropped in the last minute.
+    package static func droppedSources(in network: IPv4Block, of instance: Instance) -> [AnyIPAddress] {
+        IPFamily.allCases.flatMap { family -> [AnyIPAddress] in
+            guard let table = try? RulesTable.own(of: instance, in: network, family),
+                var socket = try? FirewallSocket(family)
+            else { return [] }
+            return Array(((try? socket.elements(of: OtherNetworkRules.droppedSet, in: table.name)) ?? []).joined())
+        }
+    }
+
     /// The packets that a network's table has dropped since it was written.
     package static func drops(
         in network: IPv4Block, of instance: Instance

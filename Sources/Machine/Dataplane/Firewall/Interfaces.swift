@@ -10,6 +10,14 @@ struct Interfaces: Hashable, Sendable {
         var lan: AnyIPBlock
     }
 
+    /// An interface on top of a bridge with a network card, such as a VLAN or a macvlan.
+    struct Stack: Hashable, Sendable {
+        var name: String
+        var bridge: String
+        /// Whether that is a bridge of this node's subnet.
+        var hasContainers = false
+    }
+
     /// The Felt networks on this machine.
     var networks: [AnyIPBlock] = []
     /// The interfaces that lead to other machines, even if they are bridges: the underlay, interfaces with a default
@@ -19,9 +27,11 @@ struct Interfaces: Hashable, Sendable {
     var uplinkBridges: [String] = []
     /// The `uplinkBridges` without the underlay.
     var sideBridges: [String] = []
-    /// The exits on top of a bridge with a network card, such as VLANs. With br_netfilter, prerouting may see their
-    /// packets as the bridge's, so that bridge is an uplink even without an address.
-    var stackedExits: [String] = []
+    /// The stacked exits. With br_netfilter, prerouting may see their packets as the bridge's, so that bridge is an
+    /// uplink even without an address. Every interface on top of an uplink counts.
+    var stackedExits: [Stack] = []
+    /// The stacked interfaces without an address whose bridge is no uplink. The machine has no part in that LAN.
+    var bareStacks: [Stack] = []
     /// The exits without ARP, such as a modem or a VPN. Their routes need no gateway.
     var pointToPointExits: [String] = []
     /// See `BridgedPackets`.
@@ -133,10 +143,16 @@ extension Interfaces {
         }
         for link in links where exits.contains(link.name) {
             guard let bridge = survey.outwardBridge(below: link), !ownBridges.contains(bridge) else { continue }
-            stackedExits.append(link.name)
+            stackedExits.append(Stack(name: link.name, bridge: bridge))
             guard !uplinks.contains(bridge) else { continue }
             uplinks.append(bridge)
             uplinkBridges.append(bridge)
+        }
+        // A macvtap and a bridge's port pass nothing to this machine, and a runtime's macvlan is down until it has moved.
+        for link in links where addresses[link.index] == nil && link.isUp && link.master == nil {
+            guard link.kind != "macvtap", let bridge = survey.outwardBridge(below: link) else { continue }
+            let stack = Stack(name: link.name, bridge: bridge, hasContainers: ownBridges.contains(bridge))
+            if uplinks.contains(bridge) { stackedExits.append(stack) } else { bareStacks.append(stack) }
         }
         sideBridges = uplinkBridges.filter { $0 != plan.runtimes.underlay }
         guard family == .v6 else { return }

@@ -168,6 +168,16 @@ struct RuleExpression {
         Self("meta", [.number(NFTA_META_KEY, key), .number(NFTA_META_SREG, register)])
     }
 
+    /// Adds the register's value to a set, or renews its timeout.
+    static func update(_ set: Substring) -> Self {
+        Self(
+            "dynset",
+            [
+                .number(NFTA_DYNSET_SREG_KEY, register), .number(NFTA_DYNSET_OP, NFT_DYNSET_OP_UPDATE),
+                .text(NFTA_DYNSET_SET_NAME, set),
+            ])
+    }
+
     static var untrack: Self { Self("notrack", []) }
 
     static func count(in counter: Substring) -> Self {

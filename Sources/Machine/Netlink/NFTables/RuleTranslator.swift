@@ -66,13 +66,8 @@ struct RuleTranslator {
         Phrase("fib saddr type != local", address(NFTA_FIB_F_SADDR, is: RTN_LOCAL, NFT_CMP_NEQ)),
         Phrase("fib daddr type local", address(NFTA_FIB_F_DADDR, is: RTN_LOCAL)),
         Phrase("fib daddr type != local", address(NFTA_FIB_F_DADDR, is: RTN_LOCAL, NFT_CMP_NEQ)),
-        Phrase(
-            "fib saddr . iif oif exists",
-            [
-                .routeLookup(NFT_FIB_RESULT_OIF, by: NFTA_FIB_F_SADDR, NFTA_FIB_F_IIF, NFTA_FIB_F_PRESENT),
-                .compare([1, 0, 0, 0]),
-            ]
-        ),
+        Phrase("fib saddr . iif oif exists", [routeBack, .compare([1, 0, 0, 0])]),
+        Phrase("fib saddr . iif oif missing", [routeBack, .compare([0, 0, 0, 0])]),
         Phrase(
             "fib daddr oif missing",
             [.routeLookup(NFT_FIB_RESULT_OIF, by: NFTA_FIB_F_DADDR, NFTA_FIB_F_PRESENT), .compare([0, 0, 0, 0])]
@@ -93,6 +88,10 @@ struct RuleTranslator {
         Phrase("icmpv6 type nd-neighbor-advert", hasType(136, in: IPPROTO_ICMPV6)),
         Phrase("icmpv6 type nd-redirect", hasType(137, in: IPPROTO_ICMPV6)),
     ]
+
+    private static var routeBack: RuleExpression {
+        .routeLookup(NFT_FIB_RESULT_OIF, by: NFTA_FIB_F_SADDR, NFTA_FIB_F_IIF, NFTA_FIB_F_PRESENT)
+    }
 
     private static func hasAny(of bits: UInt32) -> [RuleExpression] {
         [.mask(bits.bytesInMemory), .compare([0, 0, 0, 0], NFT_CMP_NEQ)]
@@ -144,6 +143,11 @@ struct RuleTranslator {
         case "meta" where skip("mark &"): try compareMark()
         case "fib" where skip("daddr oifname"):
             try compareName(.routeLookup(NFT_FIB_RESULT_OIFNAME, by: NFTA_FIB_F_DADDR))
+        case "fib" where skip("saddr oifname"):
+            try compareName(.routeLookup(NFT_FIB_RESULT_OIFNAME, by: NFTA_FIB_F_SADDR))
+        case "update":
+            expressions += [.load(.source(family)), .update(try nextWord().dropFirst())]
+            guard skip("{ \(ip) saddr }") else { throw UnknownWord() }
         case "rt" where skip("mtu"):
             expressions += [.routeSegmentSize, .compare(try nextNumber(as: UInt16.self).bytesInMemory)]
         case "rt" where skip("\(ip) nexthop"): try compareAddress(.nextHop(family))

@@ -53,8 +53,22 @@ package struct TableDraft {
     }
 
     package mutating func addSet(_ name: String, of addresses: [AnyIPAddress], in family: IPFamily) {
+        addSet(name, in: family, keys: addresses.map(\.networkBytes))
+    }
+
+    /// Adds a set of addresses that rules fill, and whose elements expire.
+    package mutating func addExpiringSet(_ name: String, in family: IPFamily, size: Int, seconds: Int) {
+        let attributes: [TableAttribute] = [
+            .number(NFTA_SET_FLAGS, NFT_SET_TIMEOUT.rawValue | NFT_SET_EVAL.rawValue),
+            .bytes(NFTA_SET_TIMEOUT, UInt64(seconds * 1_000).bigEndian.bytesInMemory),
+            .nested(NFTA_SET_DESC, [.number(NFTA_SET_DESC_SIZE, size)]),
+        ]
+        addSet(name, in: family, keys: [], more: attributes)
+    }
+
+    private mutating func addSet(_ name: String, in family: IPFamily, keys: [[UInt8]], more: [TableAttribute] = []) {
         // nft's TYPE_IPADDR is 7, and TYPE_IP6ADDR 8.
-        addSet(name, type: family == .v4 ? 7 : 8, length: family.bitWidth / 8, keys: addresses.map(\.networkBytes))
+        addSet(name, type: family == .v4 ? 7 : 8, length: family.bitWidth / 8, keys: keys, more: more)
     }
 
     package mutating func addSet(_ name: String, ofInterfaces names: [String]) {

@@ -15,6 +15,8 @@ package final class MemberSets: Sendable {
         case sources
         /// The machines' addresses, where the pairs cannot be used.
         case machines
+        /// The addresses of this machine's containers that are on Felt's network and on another one.
+        case containers
 
         static func senders(of inner: IPFamily) -> Name { inner == .v4 ? .senders : .senders6 }
 
@@ -34,6 +36,7 @@ package final class MemberSets: Sendable {
     private struct State: ~Copyable {
         let family: IPFamily
         var ingress: Ingress?
+        var containers: Elements = []
         var keepsUnknown = true
         var table = ""
         var names: [Name] = []
@@ -75,6 +78,21 @@ package final class MemberSets: Sendable {
             } else {
                 try? Self.synchronise(&state)
             }
+        }
+    }
+
+    /// Replaces the elements of `Name.containers`. A failure is left to the keeper.
+    package func admit(containers: Set<AnyIPAddress>) {
+        ipv6?.admit(containers: containers)
+        state.withLock { state in
+            let elements = Elements(containers.filter { $0.family == state.family }.map { [$0] })
+            guard elements != state.containers else { return }
+            state.containers = elements
+            try? Self.synchronise(&state)
+            // A container's first packets may have been ahead of its report.
+            let dropped = (try? state.socket?.elements(of: OtherNetworkRules.droppedSet, in: state.table)) ?? []
+            try? state.socket?.remove(
+                dropped.intersection(elements), from: OtherNetworkRules.droppedSet, in: state.table)
         }
     }
 
@@ -121,6 +139,7 @@ package final class MemberSets: Sendable {
     /// The elements for a set of a table that is being replaced, so that no member's packet is lost.
     func elements(of name: Name, replacing table: String) -> [FirewallSocket.Element] {
         state.withLock { state in
+            guard name != .containers else { return Array(state.containers) }
             var elements = Self.elements(of: name, in: state.family, state.ingress)
             guard state.keepsUnknown else { return Array(elements) }
             if state.socket == nil { state.socket = try? FirewallSocket(state.family) }
@@ -174,7 +193,7 @@ package final class MemberSets: Sendable {
         var socket: FirewallSocket
         if let open = state.socket.take() { socket = open } else { socket = try FirewallSocket(state.family) }
         for name in state.names {
-            let wanted = elements(of: name, in: state.family, state.ingress)
+            let wanted = name == .containers ? state.containers : elements(of: name, in: state.family, state.ingress)
             let present: Elements
             if let cached = state.present.removeValue(forKey: name) {
                 present = cached
@@ -182,7 +201,7 @@ package final class MemberSets: Sendable {
                 present = try socket.elements(of: name.rawValue, in: state.table)
             }
             var surplus = present.subtracting(wanted)
-            if state.keepsUnknown {
+            if state.keepsUnknown, name != .containers {
                 let withheld = elements(of: name, in: state.family, state.ingress, \.withheld)
                 surplus.formIntersection(withheld.union(state.known[name] ?? []))
             }
@@ -198,7 +217,7 @@ package final class MemberSets: Sendable {
         of name: Name, in family: IPFamily, _ ingress: Ingress?,
         _ members: KeyPath<Ingress, [Ingress.Member]> = \.members
     ) -> Elements {
-        guard let ingress else { return [] }
+        guard let ingress, name != .containers else { return [] }
         let (networks, inner) = (ingress.networks, name.sourceFamily(in: family))
         var elements = Elements()
         for member in ingress[keyPath: members] {

@@ -28,6 +28,9 @@ struct TableContents: Equatable {
         return chains.contains { $0.rules.contains { $0.utf8.contains(reference) } }
     }
 
+    /// Whether the table has the set in which `OtherNetworkRules` remember dropped sources.
+    private var listsDropped: Bool { sets.contains(.containers) }
+
     /// The input for `nft -f -`. It replaces an existing table atomically, and adds the table first because deleting a
     /// missing one is an error.
     func script(for table: String) -> String {
@@ -69,6 +72,11 @@ struct TableContents: Equatable {
         for counter in counters { draft.addCounter(counter) }
         for set in sets { draft.addSet(set.rawValue, of: elements(set), in: ipFamily ?? .v4) }
         if listsBridges { draft.addSet(TrustedBridges.set, ofInterfaces: bridges) }
+        if listsDropped {
+            draft.addExpiringSet(
+                OtherNetworkRules.droppedSet, in: ipFamily ?? .v4, size: OtherNetworkRules.maxDropped,
+                seconds: OtherNetworkRules.droppedSeconds)
+        }
         for chain in chains { try draft.addChain(chain.name, hook: chain.hook) }
         for chain in chains {
             for (rule, comment) in zip(chain.rules, comments(of: chain)) {
@@ -92,6 +100,11 @@ struct TableContents: Equatable {
         lines += sets.map { $0.declaration(in: ipFamily ?? .v4) }
         // With `type ifname`, nft 1.1.3 writes a set on which an older nft or firewalld crashes.
         if listsBridges { lines.append("set \(TrustedBridges.set) { typeof iifname; }") }
+        if listsDropped {
+            let limits = "size \(OtherNetworkRules.maxDropped); timeout \(OtherNetworkRules.droppedSeconds)s;"
+            lines.append(
+                "set \(OtherNetworkRules.droppedSet) { typeof \(family) saddr; flags dynamic,timeout; \(limits) }")
+        }
         for chain in chains {
             lines.append("chain \(chain.name) {")
             if let hook = chain.hook { lines.append("    type \(hook); policy accept;") }

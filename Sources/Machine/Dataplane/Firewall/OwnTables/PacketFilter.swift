@@ -11,7 +11,8 @@ package struct PacketFilter: Hashable, Sendable {
         case strangers
         /// A packet from a tunnel, for an address outside this node's subnet.
         case misdirected
-        /// A packet for the cluster's network, from outside it.
+        /// A packet for the cluster's network from outside it, or for another machine from one of this machine's other
+        /// networks.
         case outsiders
         /// Unencrypted, although encryption is required or the packet is on its way to a host that is no member.
         case cleartext
@@ -63,7 +64,10 @@ package struct PacketFilter: Hashable, Sendable {
 
     /// The sets that the rules use. WireGuard checks its peers' sources itself.
     var sets: [MemberSets.Name] {
-        guard admitsOnlyMembers else { return [] }
+        admitsOnlyMembers ? setsOfMembers + [.containers] : []
+    }
+
+    private var setsOfMembers: [MemberSets.Name] {
         if !unpairedDevices.isEmpty { return vxlan.isEmpty ? [.sources] : [.machines, .sources] }
         return !vxlan.isEmpty
             ? ingress.networks.map { .senders(of: $0.family) } + [.sources]
@@ -76,18 +80,24 @@ package struct PacketFilter: Hashable, Sendable {
     func chains(on interfaces: Interfaces) -> [TableContents.Chain] {
         var chains = clampsSegments ? [segments] : []
         if admitsOnlyMembers || ingress.refusesCleartext {
-            chains += arriving(interfaces) + routed(interfaces) + confining
+            chains += arriving(interfaces) + routed(interfaces) + confining(interfaces)
         }
-        if admitsOnlyMembers { chains += encapsulated(interfaces) + decapsulated + sizeErrors + [tunnelled] }
+        if admitsOnlyMembers {
+            chains += encapsulated(interfaces) + allowedFrames(interfaces) + decapsulated + sizeErrors + [tunnelled]
+            chains += OtherNetworkRules(filter: self, interfaces: interfaces).chains
+        }
         if guardsExits { chains.append(leaving(interfaces)) }
         return chains
     }
 
     private var devices: [String] { ingress.devices.map(\.asInterface) }
-    private var own: [AnyIPBlock] { ingress.ownPrefixes.filter { $0.family == network.family } }
+    var own: [AnyIPBlock] { ingress.ownPrefixes.filter { $0.family == network.family } }
     private var ip: String { network.family.keyword }
-    private static let answers = ["ct direction reply accept", "ct state related accept"]
+    static let answerConditions = ["ct direction reply", "ct state related"]
+    private static let answers = answerConditions.map { "\($0) accept" }
+    /// Whether the route to the source leads to the incoming interface. Only prerouting can tell.
     private static let hasRouteBack = "fib saddr . iif oif exists"
+    static let lacksRouteBack = "fib saddr . iif oif missing"
     /// Counts nothing, because the machine's own multicast on a tunnel, such as LLMNR, returns as if a member had sent it.
     private var droppingMulticast: String { "\(ip) daddr \(network.family.multicast) drop" }
     private func subnetMask(_ family: IPFamily) -> AnyIPAddress {
@@ -129,6 +139,21 @@ package struct PacketFilter: Hashable, Sendable {
         let ipv6 = ingress.networks[.v6].map { [Chain(name: "frames6", rules: frames(of: $0))] } ?? []
         let others = ipv6.map { "\(etherType) 0x86dd goto \($0.name)" } + ["\(etherType) != 0x0800 drop"]
         return [outer, Chain(name: "frames", rules: others + (ingress.networks[.v4].map(frames) ?? []))] + ipv6
+    }
+
+    /// Returns the chain that drops VXLAN in the name of an --allow-from host, unless it comes from that host's side.
+    private func allowedFrames(_ interfaces: Interfaces) -> [Chain] {
+        guard !vxlan.isEmpty, !allowed.isEmpty else { return [] }
+        let passing = ["\(ip) saddr @sources", "fib daddr type != local"] + routesBack(interfaces)
+        return [Chain(name: "allowed_frames", rules: passing.map { "\($0) return" } + [Drop.strangers.verdict])]
+    }
+
+    /// The conditions of which one holds if a packet has come in on the interface that routes back to its source.
+    private func routesBack(_ interfaces: Interfaces) -> [String] {
+        [Self.hasRouteBack]
+            + interfaces.stackedExits.map {
+                "iifname \($0.bridge.asInterface) fib saddr oifname \($0.name.asInterface)"
+            }
     }
 
     /// The VXLAN devices whose packets' sources `encapsulated` does not check.
@@ -179,7 +204,12 @@ package struct PacketFilter: Hashable, Sendable {
     /// Returns the chains that judge incoming packets by their interface. They run before destinations are translated,
     /// so that published ports and masqueraded connections are not affected.
     private func arriving(_ interfaces: Interfaces) -> [Chain] {
-        var all = shortcuts(interfaces) + ingress.acceptingFlannelsPackets(interfaces)
+        var all: [String] = []
+        if admitsOnlyMembers {
+            all.append(OtherNetworkRules(filter: self, interfaces: interfaces).findingForgeries)
+            all += vxlan.flatMap { isFrame in allowed.map { "\(isFrame) \(ip) saddr \($0) jump allowed_frames" } }
+        }
+        all += shortcuts(interfaces) + ingress.acceptingFlannelsPackets(interfaces)
         all += ingress.devices.map { device in
             let chain = unpairedDevices.contains(device) ? "decapsulated" : "tunnelled"
             return "iifname \(device.asInterface) \(admitsOnlyMembers ? "goto \(chain)" : "accept")"
@@ -201,7 +231,12 @@ package struct PacketFilter: Hashable, Sendable {
                 "iifname \(overlap.name.asInterface) \(ip) saddr \(overlap.lan) \(ip) daddr != \(network) accept")
         }
         let isForeign = own.map { "\(ip) saddr != \($0) \(ip) daddr != \($0) " }.joined()
-        direct += interfaces.lateUplinks.map { "iifname \($0.asInterface) \(isForeign)fib daddr type != local accept" }
+        for name in interfaces.lateUplinks {
+            let isTransit = "iifname \(name.asInterface) \(isForeign)fib daddr type != local"
+            // `routed` cannot look up the route back.
+            direct += allowed.map { "\(isTransit) \(ip) saddr \($0) \(Self.lacksRouteBack) jump other_bridge" }
+            direct.append("\(isTransit) accept")
+        }
         for name in interfaces.sideBridges {
             // A container's packet that has left by another card is tracked already. A forged one must not begin a
             // connection, whose answers would pass. `confine` never returns; as a jump, the fallback may leave this out.
@@ -215,17 +250,18 @@ package struct PacketFilter: Hashable, Sendable {
         direct += ["meta iifkind \"bridge\" goto other_bridge", "goto outside"]
         // A bridged packet is tracked too, so a stranger could forge the request that it answers.
         let routableAnswers = Self.answers.map { "\(Self.hasRouteBack) \($0)" }
+        let hosts = allowed.flatMap { block in routesBack(interfaces).map { "\(ip) saddr \(block) \($0)" } }
         return [
             Chain(name: "arriving", hook: ConnectionCounters.trackedHook, rules: all),
             Chain(name: "untunnelled", rules: direct),
-            Chain(name: "outside", rules: outside(answers: Self.answers, refusal: \.verdict)),
-            Chain(name: "other_bridge", rules: outside(answers: routableAnswers) { _ in "goto confine" }),
+            Chain(name: "outside", rules: outside(hosts: hosts, answers: Self.answers, refusal: \.verdict)),
+            Chain(name: "other_bridge", rules: outside(hosts: hosts, answers: routableAnswers) { _ in "goto confine" }),
         ]
     }
 
     /// Lets a refused packet cross its bridge, and go nowhere else. Its destination must not be translated, because
     /// br_netfilter would then hand it to this machine.
-    private var confining: [Chain] {
+    private func confining(_ interfaces: Interfaces) -> [Chain] {
         let drop = Drop.outsiders.verdict
         let isForPeer = "\(ip) daddr \(network)" + own.map { " \(ip) daddr != \($0)" }.joined()
         let untranslated = [
@@ -244,16 +280,28 @@ package struct PacketFilter: Hashable, Sendable {
                 rules: ["\(BridgedPackets.isConfined) dnat to \(ip) daddr"]),
             Chain(
                 name: "confined_input", hook: "filter hook input priority filter - 10",
-                rules: ["\(BridgedPackets.isConfined) \(drop)"]),
+                rules: ["\(BridgedPackets.isConfined) \(drop)"]
+                    + fromBareStacks(interfaces).map { "\($0) \(ip) daddr \(network) \(drop)" }),
         ]
+    }
+
+    /// The conditions for a LAN's packets that arrive through `Interfaces.bareStacks`.
+    func fromBareStacks(_ interfaces: Interfaces) -> [String] {
+        guard admitsOnlyMembers else { return [] }
+        return interfaces.bareStacks.map { stack in
+            // The interface also answers the containers' ARP requests for their gateway.
+            let containers = stack.hasContainers ? own : []
+            return "iifname \(stack.name.asInterface)" + containers.map { " \(ip) saddr != \($0)" }.joined()
+        }
     }
 
     /// Judges the packets that `untunnelled` could not tell from `BridgedPackets`.
     private func routed(_ interfaces: Interfaces) -> [Chain] {
         guard !interfaces.lateUplinks.isEmpty else { return [] }
         // Such an exit takes a confined packet back if it has the exit's hardware address.
-        var rules = interfaces.stackedExits.flatMap { name in
-            own.map { "iifname \(name.asInterface) \(ip) saddr \($0) goto outside" }
+        let stacked = interfaces.stackedExits.map(\.name)
+        var rules = stacked.flatMap { name in
+            own.map { "iifname \(name.asInterface) \(ip) saddr \($0) goto routed_outside" }
         }
         rules += own.map { "\(ip) daddr \($0.quickMatch()) accept" } + ["ct status dnat accept"]
         for overlap in interfaces.overlaps {
@@ -262,10 +310,14 @@ package struct PacketFilter: Hashable, Sendable {
             rules.append("iifname \(name) \(ip) saddr \(overlap.lan) \(ip) daddr != \(network) accept")
         }
         let sides = ingress.checksAllSources ? ["daddr", "saddr"] : ["daddr"]
-        for name in interfaces.lateUplinks + interfaces.stackedExits {
-            rules += sides.map { "iifname \(name.asInterface) \(ip) \($0) \(network) goto outside" }
+        for name in interfaces.lateUplinks + stacked {
+            rules += sides.map { "iifname \(name.asInterface) \(ip) \($0) \(network) goto routed_outside" }
         }
-        return [Chain(name: "routed", hook: "filter hook postrouting priority filter - 3", rules: rules)]
+        let hosts = allowed.map { "\(ip) saddr \($0)" }
+        return [
+            Chain(name: "routed", hook: "filter hook postrouting priority filter - 3", rules: rules),
+            Chain(name: "routed_outside", rules: outside(hosts: hosts, answers: Self.answers, refusal: \.verdict)),
+        ]
     }
 
     /// Accepts the containers' usual packets with fewer steps. `untunnelled` would accept each of them too.
@@ -279,11 +331,13 @@ package struct PacketFilter: Hashable, Sendable {
             + links.map { "\(ip) saddr \(network) iifname \($0.asInterface) \(isForeign)\(isFromMembersSubnet) accept" }
     }
 
-    /// Valid only for a source within the cluster's network.
-    private var isFromMembersSubnet: String { "\(ip) saddr & \(subnetMask(network.family)) @sources" }
+    /// Valid only for an address within the cluster's network.
+    func isInMembersSubnet(_ field: String) -> String { "\(ip) \(field) & \(subnetMask(network.family)) @sources" }
+    private var isFromMembersSubnet: String { isInMembersSubnet("saddr") }
 
     /// The rules for packets that come neither from a tunnel nor from this machine's containers.
-    private func outside(answers: [String], refusal: (Drop) -> String) -> [String] {
+    /// - Parameter hosts: the conditions for the hosts of --allow-from.
+    private func outside(hosts: [String], answers: [String], refusal: (Drop) -> String) -> [String] {
         var rules = ingress.refusesCleartext ? ["\(ip) saddr \(network) \(refusal(.cleartext))"] : []
         guard admitsOnlyMembers else { return rules }
         rules += callers.map { "\($0) accept" }
@@ -292,7 +346,7 @@ package struct PacketFilter: Hashable, Sendable {
             rules += ["\(ip) saddr \(network) \(isFromMembersSubnet) accept", "\(ip) saddr @sources accept"]
         }
         if vouchesForSources { rules.append("\(ip) saddr \(network) \(refusal(.outsiders))") }
-        rules += allowed.map { "\(ip) saddr \($0) accept" }
+        rules += hosts.map { "\($0) accept" }
         // The connections of a banned machine's containers end with the ban.
         rules += answers.map { "\(ip) saddr != \(network) \($0)" }
         return rules + [refusal(.outsiders)]

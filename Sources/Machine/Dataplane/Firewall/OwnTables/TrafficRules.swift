@@ -75,7 +75,7 @@ package struct TrafficRules: Hashable, Sendable {
                 .merging("late", into: "strays").merging("late", into: "leaving")
                 .merging("confined_input", into: "outer").merging("confined_input", into: "redirects")
                 .merging("confined_input", into: "wireguard_in").merging("confined_input", into: "wireguard_in6")
-                .merging("tracked", into: "arriving"), family: ip)
+                .merging("tracked", into: "arriving").merging("forwarded", into: "routing"), family: ip)
     }
 
     private var counting: [Chain] {

@@ -282,8 +282,8 @@ extension TrafficRules {
         filter.callers = []
         let interfaces = Interfaces(
             uplinks: interfaces.uplinks, uplinkBridges: interfaces.uplinkBridges, sideBridges: interfaces.sideBridges,
-            stackedExits: interfaces.stackedExits, recognisesBridged: interfaces.recognisesBridged,
-            overlaps: interfaces.overlaps)
+            stackedExits: interfaces.stackedExits, bareStacks: interfaces.bareStacks,
+            recognisesBridged: interfaces.recognisesBridged, overlaps: interfaces.overlaps)
         var contents = TrafficRules(identity: identity, network: network, filter: filter, interfaces: interfaces)
             .contents
         if !filter.guardsExits { contents.chains.append(filter.leaving(interfaces)) }

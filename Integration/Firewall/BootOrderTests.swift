@@ -122,8 +122,10 @@ extension Integration {
             let lab = try Lab(nodes: 2)
             let node = lab.nodes[0]
             try node.setBridgeNetfilter(true)
-            node.options.extra = ["--allow-from", "172.18.0.0/16"]
             try await lab.joinByToken(backend, flags: ["--ip-masq"])
+            // The senders count as a container that is on Felt's network too.
+            let report = "#connected \(node.pods[0].address) 172.18.1.2 172.18.2.2 172.18.3.2\n"
+            try writeText(report, to: "\(node.runFolder)/names.d/script")
             let far = lab.nodes[1].pods[0]
             let box = try await lab.mailbox(in: far.namespace)
             func expectRevival(of text: String, from container: NetworkNamespace, by event: () async throws -> Void)

@@ -93,6 +93,21 @@ import Testing
         #expect(text == "#container 10.244.1.2 blog-app-1 my-blog app\n10.244.1.2 app\n")
     }
 
+    @Test(arguments: [
+        ("172.17.0.2 10.244.1.2", "#connected 10.244.1.2 172.17.0.2\n"),
+        ("10.244.1.2 10.244.1.130", "#connected 10.244.1.2 10.244.1.130\n"),
+        ("10.244.1.2 fd17::2", "#connected 10.244.1.2 fd17::2\n"), ("10.244.1.2 fd00:0:0:1::2", ""),
+        ("172.17.0.2 172.18.0.2", ""),
+    ])
+    func `only a container on Felt's network and on another one reports its addresses`(list: String, line: String)
+        throws
+    {
+        let addresses = try list.split(separator: " ").map { try AnyIPAddress(parsing: $0) }
+        let container = addresses.map { NamedAddress(address: "\($0)", names: [], siblings: addresses) }
+        let networks = try ["10.244.0.0/16", "fd00::/48"].map { try AnyIPBlock(parsing: $0) }
+        #expect(WatcherFile.text(of: container, in: networks) == line)
+    }
+
     @Test func `a runtime's name stays one word in a line of its own`() throws {
         let container = NamedAddress(address: "10.244.1.2", names: ["a b\n#c", "bä\u{2028}r", "db.felt.internal"])
         let text = WatcherFile.text(of: [container], in: [try AnyIPBlock(parsing: "10.244.0.0/16")])

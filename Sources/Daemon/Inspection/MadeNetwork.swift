@@ -61,7 +61,7 @@ extension NameFiles {
     ///   - wanted: the network whose containers should have names, even if its watcher has never run.
     ///   - root: a prefix of the path of systemd's files.
     package func deadWatchers(of instance: Instance, wanted: MadeNetwork?, root: String = "") -> [String] {
-        ["docker", "podman", "incus", "lxd", "cni"].filter { runtime in
+        Self.runtimes.filter { runtime in
             if let file = try? Descriptor(opening: lock(of: runtime), flags: O_RDONLY | O_NONBLOCK) {
                 guard lockf(file.number, F_TEST, 0) == 0 else { return false }
                 if Files.exists("\(sources)/\(runtime)") { return true }

@@ -46,12 +46,12 @@ enum SystemdService {
     /// Returns once a service that is starting runs, or has failed.
     static func awaitStart() { _ = try? run("systemctl", "start", unit) }
 
-    /// Starts the units for containers' names. The network works without them, and doctor reports their faults.
+    /// Starts the units for containers' names. The filter needs the watchers with --no-names too. doctor reports their
+    /// faults.
     /// - Parameter anew: whether dnsmasq's settings or Felt's version have changed.
     static func startNames(_ settings: FeltdConfiguration, anew: Bool) {
         guard isInstalled else { return }
         _ = try? run("systemctl", anew ? "restart" : "start", "--no-block", settings.instance.nameServerUnit)
-        guard settings.hasNames else { return }
         // Removing the package disables the watchers, and leaves the runtime's network.
         let made = MadeNetwork(beside: settings.stateDirectory + "/felt.db")
         for runtime in [settings.cniConfiguration == nil ? nil : "cni", made?.runtime].compactMap(\.self) {

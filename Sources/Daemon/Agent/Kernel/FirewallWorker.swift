@@ -29,6 +29,7 @@ actor FirewallWorker {
         self.members = members
         instance = configuration.instance
         nameFiles = NameFiles(runDirectory: configuration.runDirectory)
+        ContainerWatch.start(nameFiles, for: members)
         role = IPv6Role(stateDirectory: stateDirectory)
         let trusted = TrustedBridges()
         bridges = BridgeWorker(trusted)

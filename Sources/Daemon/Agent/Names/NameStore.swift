@@ -96,6 +96,25 @@ struct NameStore {
         return Dictionary(grouping: list.entries, by: \.label.description).mapValues { Set($0.map(\.address)) }
     }
 
+    /// The addresses of the containers that are on Felt's network and on another one.
+    /// - Parameter inKernel: the addresses of each container. They confirm a stale source, whose addresses may have passed
+    ///   to other containers.
+    func connectedAddresses(inKernel: () -> [Set<AnyIPAddress>]) -> Set<AnyIPAddress> {
+        var (connected, unconfirmed) = (Set<AnyIPAddress>(), [[AnyIPAddress]]())
+        for (path, text) in sourceTexts {
+            for line in text.split(whereSeparator: \.isNewline) where line.hasPrefix(NameFiles.connectedMark) {
+                let addresses = line.split(whereSeparator: \.isWhitespace).compactMap { try? AnyIPAddress(parsing: $0) }
+                if staleSources.contains(path) { unconfirmed.append(addresses) } else { connected.formUnion(addresses) }
+            }
+        }
+        for container in unconfirmed.isEmpty ? [] : inKernel() {
+            for addresses in unconfirmed where addresses.first.map(container.contains) == true {
+                connected.formUnion(container.intersection(addresses))
+            }
+        }
+        return connected
+    }
+
     /// The names that a Compose service shares with containers or devices outside its project.
     func sharedNames(in situation: NameKeeper.Situation) -> [SharedName] {
         let services = ServiceNames(sources: sourceTexts.values)

@@ -23,7 +23,7 @@ final class NameWorker: Sendable {
     }
 
     /// The pause between two rounds, so that a script that writes continuously costs little.
-    private static let pauseMicroseconds: UInt32 = 20_000
+    static let pauseMicroseconds: UInt32 = 20_000
 
     private let isEnabled: Bool
     private let files: NameFiles
@@ -75,8 +75,6 @@ final class NameWorker: Sendable {
         own: NodeID, log: Logger, restore: @escaping @Sendable ([SignedDocument]) async -> Void,
         publish: @escaping @Sendable () async -> Void, readdress: @escaping @Sendable () async -> Void = {}
     ) {
-        // A script may write there as soon as feltd is ready. The thread reports a failure.
-        if isEnabled { try? Files.makeDirectories(files.sources) }
         Threads.start { [self] in
             guard isEnabled else {
                 Task { await publish() }

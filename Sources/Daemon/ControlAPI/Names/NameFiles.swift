@@ -30,6 +30,9 @@ package struct NameFiles: Sendable {
     /// Begins a line in `sources` that says whose address it is: `ADDRESS CONTAINER [PROJECT [SERVICE]]`, with Compose's
     /// project and service. It gives no name.
     package static let containerMark = "#container "
+    /// Begins a line in `sources` with all addresses of a container that is on Felt's network and on another one. The
+    /// first is in the cluster's network. The filter lets the others reach other machines.
+    package static let connectedMark = "#connected "
 
     package init(runDirectory: String) {
         sources = runDirectory + "/names.d"
@@ -56,6 +59,10 @@ package struct NameFiles: Sendable {
     package func isAbandoned(source: String) -> Bool {
         Self.isLocked(lock(of: source)) == false || Self.isLocked(startLock(of: source)) == true
     }
+
+    /// Whether the watcher of any runtime runs.
+    package var isWatched: Bool { Self.runtimes.contains { Self.isLocked(lock(of: $0)) == true } }
+    package static let runtimes = ["docker", "podman", "incus", "lxd", "cni"]
 
     /// Whether another process has locked the file. Nil if there is no such file.
     private static func isLocked(_ path: String) -> Bool? {

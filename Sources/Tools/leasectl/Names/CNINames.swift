@@ -14,7 +14,7 @@ struct CNINames: NameSource {
 
     func list() -> NameListing {
         let results = Files.entries(of: folder).compactMap { try? JSONValue(parsing: Files.read("\(folder)/\($0)")) }
-        return NameListing(addresses: results.flatMap(Self.containers))
+        return NameListing(addresses: results.flatMap(Self.containers).withSiblingsFromKernel())
     }
 
     private static func containers(in cached: JSONValue) -> [NamedAddress] {

@@ -28,7 +28,7 @@ struct InstanceNames: NameSource {
             !addresses.contains { !$0.address.contains(":") }
                 || expectsIPv6 && !addresses.contains { $0.address.contains(":") }
         }
-        return NameListing(addresses: Array(interfaces.joined()), isPending: isPending)
+        return NameListing(addresses: Array(interfaces.joined()).withSiblingsFromKernel(), isPending: isPending)
     }
 
     /// Returns all instances with their states. A single query gives them all, but includes their snapshots. If that

@@ -70,8 +70,9 @@ struct WatchNames: ParsableCommand {
     static let configuration = CommandConfiguration(
         commandName: "watch", abstract: "Publish the names of a runtime's containers.",
         discussion: """
-            Runs in the foreground, and lists the running containers in a file in /run/felt/names.d. With \
-            systemd, `leasectl network` enables felt-names@RUNTIME.service, which runs it. Use cni for Nomad.
+            Runs in the foreground, and lists the running containers in a file in /run/felt/names.d. From that \
+            file, feltd also learns the second address of a container that is on two networks, even with --no-names. \
+            With systemd, `leasectl network` enables felt-names@RUNTIME.service, which runs it. Use cni for Nomad.
 
             Example: leasectl names watch docker
             """)
@@ -107,15 +108,13 @@ extension GlobalOptions {
         return found.filter { $0.liveness.isLive == true } + found.filter { $0.liveness.isLive != true }
     }
 
-    /// Has systemd run a runtime's watcher, now and at each boot. It stays off if it is masked, or with --no-names.
+    /// Has systemd run a runtime's watcher, now and at each boot. It stays off if it is masked.
     /// - Parameter explains: whether to say what to run on a machine without that unit.
     func enableNames(of runtime: ContainerRuntime, explains: Bool) {
         let unit = instance.nameWatcherUnit(runtime.rawValue)
         switch socket == instance.socket ? systemctl("is-enabled", unit).first : nil {
         case "enabled", "enabled-runtime": systemctl("start", "--no-block", unit)
-        case "disabled":
-            if let status = try? connect().call(ControlMethods.status), status.names == nil { break }
-            systemctl("enable", "--quiet", "--now", "--no-block", unit).forEach(Console.note)
+        case "disabled": systemctl("enable", "--quiet", "--now", "--no-block", unit).forEach(Console.note)
         case "masked", "masked-runtime": break
         default:
             guard explains, Files.exists(nameFiles.sources), !Files.exists(nameFiles.lock(of: runtime.rawValue)) else {

@@ -1,6 +1,7 @@
 internal import Addressing
 internal import ControlAPI
 internal import Glibc
+internal import Inspection
 internal import Netlink
 internal import POSIX
 internal import Synchronization
@@ -17,8 +18,23 @@ struct NamedAddress {
     var hasSubdomains = false
     /// The container's own name, then its Compose project and service if it has them. Empty for other runtimes.
     var origin: [String] = []
+    /// All addresses of the container, on all of its networks.
+    var siblings: [AnyIPAddress] = []
 
     static func isRunning(_ process: Int64) -> Bool { Files.exists("/proc/\(process)") }
+}
+
+extension [NamedAddress] {
+    /// For runtimes that describe each interface by itself, or that repeat the addresses which a container claims.
+    func withSiblingsFromKernel() -> Self {
+        let containers = ContainerAddresses.read()
+        return map { named in
+            var named = named
+            let address = try? AnyIPAddress(parsing: named.address)
+            named.siblings = containers.first { address.map($0.contains) == true }?.sorted() ?? []
+            return named
+        }
+    }
 }
 
 /// The running containers of a runtime.

@@ -78,7 +78,15 @@ final class WatcherFile: Sendable {
             let origin = container.origin.map(word).joined(separator: " ")
             return names + ["\(NameFiles.containerMark)\(address) \(origin)\n"]
         }
-        return Set(lines).sorted().joined()
+        return Set(lines + containers.compactMap { connectedLine(of: $0.siblings, in: networks) }).sorted().joined()
+    }
+
+    /// Returns the line with a container's addresses. Nil unless it is on Felt's network and on another one.
+    private static func connectedLine(of addresses: [AnyIPAddress], in networks: [AnyIPBlock]) -> String? {
+        let inside = addresses.filter { networks[$0.family]?.contains($0) == true }
+        let outside = addresses.filter { !inside.contains($0) }
+        guard !inside.isEmpty, !outside.isEmpty || inside.count > Set(inside.map(\.family)).count else { return nil }
+        return NameFiles.connectedMark + (inside + outside).map(\.description).joined(separator: " ") + "\n"
     }
 
     /// Users choose names and labels, so each must stay one word. feltd reports those that are not ASCII.

@@ -204,6 +204,8 @@ package struct StatusInfo: Codable, Hashable, Sendable {
     package var disconnectedContainers: ContainerRepair?
     package var oversizedNetwork: ContainerRepair?
     package var unmasqueradedNetwork: ContainerRepair?
+    /// The details of `other-network-dropped`. Nil without that problem.
+    package var droppedNetworks: ContainerRepair?
     /// Counters by name.
     package var gossip: [String: UInt64]
 

@@ -42,6 +42,8 @@ package struct MachineSurvey: Sendable {
     package var root = ""
     /// The folder with feltd's own subnet.env.
     package var runDirectory: String?
+    /// --allow-from.
+    package var allowedSources: [AnyIPBlock] = []
 
     private static let maxLookups = 64
     /// RTPROT_KERNEL.
@@ -80,6 +82,11 @@ package struct MachineSurvey: Sendable {
         }
         guard let network else { return }
         facts.routes = try foreignRoutes(into: network, links, &socket)
+        if let runDirectory, let dropped = DroppedNetworks(in: network, of: instance, links: links, &socket) {
+            let unit = instance.nameWatcherUnit(MadeNetwork(beside: database)?.runtime ?? "docker")
+            let isWatched = NameFiles(runDirectory: runDirectory).isWatched
+            facts.droppedNetworks = dropped.repair(keeping: allowedSources, idleWatcher: isWatched ? nil : unit)
+        }
         let bridges = ownSubnet.map { RuntimeBridges(database: database, ownSubnet: $0, root: root) }
         let owners = bridges?.owners(among: links, addresses) ?? [:]
         let attached = AttachedAddress.all(

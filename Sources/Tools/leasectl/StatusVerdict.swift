@@ -106,6 +106,7 @@ struct StatusVerdict {
         case .containersDisconnected: status.disconnectedContainers?.fix
         case .networkMTU: status.oversizedNetwork?.fix
         case .networkMasquerade: status.unmasqueradedNetwork?.fix
+        case .otherNetworkDropped: status.droppedNetworks?.fix
         default: problem.hasCheck ? .doctor : problem.fix
         }
     }
@@ -124,6 +125,7 @@ struct StatusVerdict {
             case .containersDisconnected: [status.disconnectedContainers?.what]
             case .networkMTU: [status.oversizedNetwork?.what]
             case .networkMasquerade: [status.unmasqueradedNetwork?.what]
+            case .otherNetworkDropped: [status.droppedNetworks?.what]
             case .guestsUnserved: [guests?.problem]
             case .guestSuspended: [guests.map { "suspended after a restore: \($0.suspended.listed(8))" }]
             case .clientOutdated: [guests.map { "these need a new configuration: \($0.outdatedClients.listed(8))" }]

@@ -25,6 +25,7 @@ extension Daemon {
         status.disconnectedContainers = facts.disconnectedContainers
         status.oversizedNetwork = facts.oversizedNetwork
         status.unmasqueradedNetwork = facts.unmasqueradedNetwork
+        status.droppedNetworks = facts.droppedNetworks
         facts.status = status
         facts.ownAddresses = (gossip.ledger?.own ?? context.firstRecord).endpoints.map(\.address)
         status.codes = ProblemList(facts.problems)
@@ -79,6 +80,7 @@ extension Daemon {
         var survey = MachineSurvey(
             network: ledger.pool.network, instance: configuration.instance, database: context.storePath)
         survey.runDirectory = configuration.runDirectory
+        survey.allowedSources = configuration.allowedSources
         survey.ownSubnet = ledger.heldClaim?.subnet
         survey.ipv6Subnet = survey.ownSubnet.flatMap { routing.usableIPv6Pool(gossip)?.subnet(beside: $0) }
         let silent = ledger.table.all.filter { gossip.members[$0.nodeID]?.liveness == .unreachable }

@@ -305,6 +305,10 @@ extension Problem {
         "network-masquerade", .report(56, .warning),
         "has kept a Docker network whose containers cannot reach the Internet",
         fix: networkMTU.fix)
+    package static let otherNetworkDropped = Problem(
+        "other-network-dropped", .report(58, .warning),
+        "drops packets that containers or virtual machines outside Felt's network send to other machines",
+        fix: .run("\(.leasectl) status", note: "it names the sender, and the command that admits it"), hasCheck: false)
     package static let containersCut = Problem(
         "containers-cut", .report(30, .failure),
         "has no route to its containers: their bridge is down or gone, or has lost its address or its route",
@@ -481,5 +485,6 @@ extension Problem {
         .guestSuspended, .clientOutdated, .deviceSilent, .deviceMoved, .deviceUnforwarded, .guestAddressTaken,
         .deviceBlocked, .overBudget,
         .namesServiceShared, .composePoolCovered, .containersDisconnected, .networkMTU, .networkMasquerade,
+        .otherNetworkDropped,
     ]
 }

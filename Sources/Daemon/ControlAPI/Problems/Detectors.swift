@@ -54,7 +54,7 @@ package enum Detectors {
         accessWaiting, split, gossipVersion, notSparing, overBudget,
         guestsUnserved, guestSuspended, clientOutdated, deviceMoved, deviceUnforwarded, deviceSilent, namesNotDiverted,
         namesSkipped, names, namesServiceShared, composePoolCovered, settingFatal, checksumErrors,
-        containersDisconnected, networkMTU, networkMasquerade, unencrypted,
+        containersDisconnected, networkMTU, networkMasquerade, unencrypted, otherNetworkDropped,
     ]
 
     // MARK: Membership
@@ -164,6 +164,7 @@ package enum Detectors {
     package static let containersDisconnected = Detector(.containersDisconnected, one: { $0.disconnectedContainers })
     package static let networkMTU = Detector(.networkMTU, one: { $0.oversizedNetwork })
     package static let networkMasquerade = Detector(.networkMasquerade, one: { $0.unmasqueradedNetwork })
+    package static let otherNetworkDropped = Detector(.otherNetworkDropped, one: { $0.droppedNetworks })
     package static let containersCut = Detector(.containersCut, all: cuts)
     package static let composePoolCovered = Detector(.composePoolCovered, one: { $0.coveredPool })
     package static let hiddenSubnet = Detector(.hiddenSubnet, all: detours)

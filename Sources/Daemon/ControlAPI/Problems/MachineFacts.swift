@@ -141,6 +141,8 @@ package struct MachineFacts: Sendable {
     package var oversizedNetwork: ContainerRepair?
     /// A network that it has kept, although neither Docker nor feltd masquerades for it.
     package var unmasqueradedNetwork: ContainerRepair?
+    /// The other networks of this machine that have just tried to reach other machines.
+    package var droppedNetworks: ContainerRepair?
 
     // MARK: The store's file system
 

@@ -55,6 +55,11 @@ struct KeyHolder {
 
     func madeUp(_ number: Int) -> SignedRecord { madeUpRecord(number, clusterID: clusterID) }
 
+    /// A record whose signature is wrong.
+    func forged(_ number: Int) -> SignedRecord {
+        SignedRecord(madeUp(number).record) { NodeIdentity().sign($0, clusterID: clusterID) }
+    }
+
     /// Sends one datagram from `speaker` which says that another node is alive.
     mutating func say(_ record: SignedRecord, as speaker: SignedRecord) {
         let counter = counters[speaker.nodeID, default: 0] + 1

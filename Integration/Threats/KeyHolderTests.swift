@@ -23,6 +23,12 @@ extension Integration {
             try await waitUntil("n1 has too many members", node.leasectl.count("membersRefused")) { $0 > 0 }
             try await waitUntil("n1 says so", node.log) { $0.contains("members-full:") }
             #expect(try node.leasectl.members().count <= 4_097)
+            try await waitUntil("n1 has checked a wrong signature") {
+                let forged = holder.forged(5_000)
+                holder.say(forged, as: forged)
+                return try node.leasectl.count("recordsForged") > 0 ? nil : "it has counted none"
+            }
+            #expect(try node.leasectl.count("membersEvicted") == 0, "a wrongly signed record makes no room")
             // The made-up members never answer. The first ones that are found dead make room.
             late.options.join = [node.address]
             try await late.bringUp()

@@ -125,6 +125,20 @@ import Testing
         #expect(victim.gossip.members.count <= Self.limit && victim.gossip.counters[.membersEvicted] == 1)
     }
 
+    @Test func `a wrongly signed record evicts nobody from a full table`() throws {
+        var victim = try victim()
+        let liar = member(1, of: &victim)
+        for number in 2..<50 as Range<UInt64> { victim.hear([.live(.ofTest(number))], by: liar) }
+        victim.run(for: .seconds(120))
+        let before = Set(victim.gossip.members.all.keys)
+        let stranger = NodeRecord.ofTest(1_000)
+        victim.hear([.live(stranger, signature: 2)], by: stranger)
+        #expect(Set(victim.gossip.members.all.keys) == before)
+        #expect(victim.gossip.counters[.recordsForged] == 1)
+        victim.hear([.live(stranger)], by: stranger)
+        #expect(victim.gossip.counters[.membersEvicted] == 1, "the genuine record does")
+    }
+
     @Test func `a member that has sent something stays, although it was not pinged yet`() {
         let real = NodeRecord.ofTest(2)
         var detector = FailureDetector(nodeID: NodeID(bits: 1), incarnation: 1, timing: GossipTiming(), seed: 1)

@@ -976,7 +976,8 @@ struct GossipParts: ~Copyable, Sendable {
         switch RecordVerifier.novelty(of: received, ledger, now) {
         case .refused: return
         case .newer:
-            guard makeRoom(for: received, now), let record = verifier.newestGenuine(received.record, ledger) else {
+            // Verify first: making room may evict a member.
+            guard let record = verifier.newestGenuine(received.record, ledger), makeRoom(for: received, now) else {
                 return
             }
             if node != nodeID { notePeerRecord(record.record, received, wasFetched: wasFetched, now) }

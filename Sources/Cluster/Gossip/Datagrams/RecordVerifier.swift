@@ -30,8 +30,8 @@ struct ReceivedRecord {
     }
 }
 
-/// Decides which records and revocations are merged, and verifies their signatures. Verifying is costly, so it comes
-/// last, and only the newest of a node's records in a batch is verified.
+/// Decides which records and revocations are merged, and verifies their signatures. Verifying is costly, so it is the
+/// last check, and only the newest of a node's records in a batch is verified.
 struct RecordVerifier: Sendable {
     /// How a record compares with the table.
     enum Novelty {

@@ -11,11 +11,12 @@ internal import Routing
 
 /// Carries out the effects of the `AccessKeeper`.
 extension Daemon {
-    /// Switches the transport to the roster's keys. From the first call on, the `KeyKeeper` only holds the door key.
+    /// Switches the transport to the roster's keys. From the first call on, the `KeyKeeper` only holds the door key,
+    /// and passes it to members that have missed the open cluster's last rotation.
     func useRosterKeys() {
         guard let file = keyKeeper.file, let keys = gossip.access?.keys else { return }
         keyKeeper = KeyKeeper(file: file, randomSeed: 0)
-        context.transport.use(DatagramSealer(keys: keys, door: file.state.ring.sealing))
+        context.transport.use(DatagramSealer(keys: keys, open: file.state))
     }
 
     func save(_ state: AccessState) {

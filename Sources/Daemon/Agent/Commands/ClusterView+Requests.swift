@@ -23,8 +23,14 @@ extension ClusterView {
         if let older = names(where: { $0.access == nil }) {
             throw ControlError(.conflict, "an older release runs on \(older); upgrade it, \(otherwise)")
         }
-        // The sealing key becomes the door key, by which all members return.
-        if let behind = names(where: { $0.security?.keyIDs.first != keyKeeper.state?.sealingID.bits }) {
+        // The sealing key becomes the door key, by which all members return. An absent member gets it under its own key.
+        func findsDoor(_ record: NodeRecord) -> Bool {
+            let key = record.security?.keyIDs.first.map(KeyID.init(bits:))
+            if key == keyKeeper.state?.sealingID { return true }
+            guard let key, let ring = keyKeeper.state, !gossip.isLive(record.nodeID) else { return false }
+            return ring.isOutdated(key) && !ring.wasRemoved(key)
+        }
+        if let behind = names(where: { !findsDoor($0) }) {
             throw ControlError(
                 .conflict, "the last key rotation has not reached \(behind); wait for that, \(otherwise)")
         }

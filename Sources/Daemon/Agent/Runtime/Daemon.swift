@@ -183,9 +183,11 @@ actor Daemon {
     private func receive(_ datagrams: [OpenedDatagram]) {
         let admitted = datagrams.filter(admits)
         let door = keyKeeper.state?.sealingID
-        for datagram in admitted where !gossip.isManaged || datagram.key != door { noteAddresses(of: datagram) }
+        // In a managed cluster, a key older than the door key only earns a member the door key.
+        let current = admitted.filter { !gossip.isManaged || keyKeeper.state?.isOutdated($0.key) != true }
+        for datagram in current where !gossip.isManaged || datagram.key != door { noteAddresses(of: datagram) }
         advance(
-            .datagrams(admitted.map { IncomingDatagram(bytes: $0.bytes, source: $0.source, isAtDoor: $0.key == door) }))
+            .datagrams(current.map { IncomingDatagram(bytes: $0.bytes, source: $0.source, isAtDoor: $0.key == door) }))
         for datagram in admitted { noteKey(of: datagram) }
         arm()
     }

@@ -88,12 +88,12 @@ extension Daemon {
         return isAdmitted
     }
 
-    /// Sends the ring to a peer that seals with an outdated key.
+    /// Sends the ring to a peer that seals with an outdated key. In a managed cluster, that gives it the door key.
     func noteKey(of datagram: OpenedDatagram) {
         guard keyKeeper.state?.isOutdated(datagram.key) == true, let sender = DatagramHeader.sender(of: datagram.bytes),
             !DatagramHeader.isForwarded(datagram.bytes), let peer = gossip.keyPeer(sender, at: datagram.source)
         else { return }
-        feedKeyKeeper(.heard(peer, key: datagram.key))
+        for effect in keyKeeper.handle(.heard(peer, key: datagram.key), at: clock.now) { carryOut(effect) }
     }
 
     func mergeKeys(_ sealed: [UInt8], from sender: NodeID) {

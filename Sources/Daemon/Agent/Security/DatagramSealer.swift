@@ -52,9 +52,11 @@ package struct DatagramSealer: Sendable {
 
     /// Creates the sealer of a managed cluster. Frames use the door key, so that no relayed packet is lost while the
     /// other keys change.
-    init(keys: [[UInt8]], door: ClusterKey) {
-        self.init(ring: KeyRing(keys.compactMap { ClusterKey(bytes: $0) } + [door]))
-        self.door = door.id
+    /// - Parameter open: the ring that the cluster had while it was open. Its sealing key is the door key.
+    init(keys: [[UInt8]], open: KeyRingState) {
+        let retained = open.ring.keys.filter { $0.id == open.sealingID || open.isOutdated($0.id) }
+        self.init(ring: KeyRing(keys.compactMap { ClusterKey(bytes: $0) } + retained))
+        door = open.sealingID
     }
 
     /// Seals a plaintext. Returns an empty datagram, which no node accepts, if sealing fails: the library's interface

@@ -12,15 +12,17 @@ extension Integration {
         {
             let lab = try await Lab.cluster(nodes: 3)
             let (node, other, stolen) = (lab.nodes[0], lab.nodes[1], lab.nodes[2])
+            let old = try node.leasectl.keys().sealing
             let before = try stolen.leasectl.status()
             try stolen.stop(SIGKILL)
             let dry = try node.leasectl.must("node", "ban", "n3", "--dry-run")
             #expect(dry.output.contains("would ban n3") && dry.output.contains(before.lease ?? "no lease"))
             #expect(try node.leasectl.list().count == 3)
+            #expect(try node.leasectl.keys().keys.map(\.id) == [old])
             #expect(try node.leasectl.run("node", "ban", "n1").status == .exited(5), "not itself")
             #expect(try node.leasectl.run("node", "ban", "nobody").status == .exited(4))
             let ban = try node.leasectl.must("node", "ban", String(before.nodeID.prefix(8)))
-            #expect(ban.output.contains("rotate the key"), "\(ban)")
+            #expect(ban.output.contains("admit no new machine any more"), "\(ban)")
             for (witness, peer) in [(node, other), (other, node)] {
                 try await waitUntil("\(witness.name) refuses n3 and routes nothing to it") {
                     guard try isBanned(stolen, on: witness) else { return "\(try witness.leasectl.members())" }
@@ -29,7 +31,8 @@ extension Integration {
                         .difference(to: KernelState(observing: witness))
                 }
             }
-            // It has the cluster's key and its own identity.
+            // Even with the new key, its identity is refused.
+            stolen.options.join = try node.leasectl.must("token").lines
             try stolen.start()
             try await waitUntil("it has been told and says so", stolen.log) { $0.contains("member-banned") }
             let status = try stolen.leasectl.run("status")
@@ -55,23 +58,108 @@ extension Integration {
             #expect(try node.leasectl.list().map(\.node).sorted() == ["n1", "n2"])
         }
 
-        @Test func `a banned machine that knows the cluster key does not learn the next one`() async throws {
-            let lab = try await Lab.cluster(nodes: 3, backend: .hostGateway)
+        /// Sets a stopped machine up again with the key that it had, and expects that no member lets it in.
+        private func expectRefusal(of stolen: Node, by members: [Node], counter: String) async throws {
+            try stolen.wipe()
+            let before = try members[0].leasectl.count(counter)
+            let known = try members[0].leasectl.members().map(\.nodeID)
+            try stolen.start()
+            try await waitUntil("it has been refused", members[0].leasectl.count(counter)) { $0 > before + 1 }
+            for member in members { #expect(try member.leasectl.members().map(\.nodeID) == known) }
+            #expect(try stolen.leasectl.keys().keys.count == 1)
+            try stolen.stop(SIGKILL)
+        }
+
+        @Test func `a banned machine that is on does not learn the new key, and its token admits it no more`()
+            async throws
+        {
+            let lab = try Lab(nodes: 3)
+            try await lab.bringUpByToken()
             let (node, other, stolen) = (lab.nodes[0], lab.nodes[1], lab.nodes[2])
             let old = try node.leasectl.keys().sealing
-            try lab.partition([node, other], [stolen])
             try node.leasectl.must("node", "ban", "n3")
-            let new = try node.leasectl.addKey().id
-            try lab.heal()
-            try node.leasectl.must("key", "use", new, "--force")
-            try await lab.waitKeys([node, other], sealing: new, holding: [old, new])
-            // It returns as a new machine with the old key. Nobody accepts it while that key is being retired.
-            try stolen.stop(SIGKILL)
-            try stolen.wipe()
-            try stolen.start()
-            try await waitUntil("the newcomer is refused", node.leasectl.count("datagramsOutdatedStranger")) { $0 > 0 }
+            let new = try node.leasectl.keys().sealing
+            try #require(new != old)
+            #expect(try other.leasectl.keys().keys.map(\.id) == [new])
+            try await waitUntil("it has been told", stolen.leasectl.status().state) { $0 == "banned" }
             #expect(try stolen.leasectl.keys().keys.map(\.id) == [old])
-            #expect(try node.leasectl.members().filter { $0.liveness != "banned" }.map(\.node) == ["n1", "n2"])
+            try stolen.stop(SIGKILL)
+            try await expectRefusal(of: stolen, by: [node, other], counter: "datagramsUnknownKey")
+
+            // A member's old token does no harm.
+            try await other.restart(SIGKILL)
+            try await lab.waitKeys([node, other], sealing: new, holding: [new])
+            // A new machine joins with a renewed key file.
+            let late = try lab.addNode()
+            let file = "\(lab.folder)/renewed"
+            try lab.writeKey(to: file)
+            try writeText(node.leasectl.must("key", "export").output, to: file)
+            late.options.keyFile = file
+            late.options.join = [node.address]
+            try await late.bringUp()
+            let members = [node, other, late]
+            try await lab.waitKeys(members, sealing: new, holding: [new])
+            let banned = try #require(try node.leasectl.members().first { $0.liveness == "banned" })
+            for member in members {
+                #expect(try member.leasectl.must("node", "ban", banned.nodeID).output.contains("keeps key \(new)"))
+            }
+            // Its own ban of another machine works too.
+            try late.leasectl.must("node", "ban", "n2")
+            let last = try late.leasectl.keys().sealing
+            #expect(last != new)
+            try await lab.waitKeys([node, late], sealing: last, holding: [last])
+            let pods = try [node, late].map { try $0.addPod() }
+            #expect(try pods[0].ping(pods[1]).succeeded)
+        }
+
+        /// Bans n3 while n2 is off.
+        private func banWhileOneIsOff(in lab: Lab) async throws {
+            let (node, away, stolen) = (lab.nodes[0], lab.nodes[1], lab.nodes[2])
+            try await away.waitStored()
+            try away.stop()
+            let ban = try node.leasectl.run("node", "ban", "n3")
+            try #require(ban.status == .exited(5), "\(ban)")
+            #expect(ban.output.contains("have not confirmed: n2"))
+            #expect(ban.output.contains("leasectl access enable"))
+            try stolen.stop(SIGKILL)
+            try await expectRefusal(of: stolen, by: [node], counter: "datagramsOutdatedStranger")
+        }
+
+        @Test func `a ban while a member is off exits with 5, and a repeat finishes it when the member is back`()
+            async throws
+        {
+            let lab = try await Lab.cluster(nodes: 3, backend: .hostGateway)
+            let (node, away, stolen) = (lab.nodes[0], lab.nodes[1], lab.nodes[2])
+            let old = try node.leasectl.keys().sealing
+            try await banWhileOneIsOff(in: lab)
+            let provisional = try node.leasectl.keys().sealing
+            try await node.restart(SIGKILL)
+            #expect(try node.leasectl.run("node", "ban", "n3").status == .exited(5))
+            #expect(try node.leasectl.keys().sealing == provisional)
+            // It still has the old key file.
+            try await away.bringUp()
+            try await lab.waitKeys([node, away], sealing: provisional, holding: [old, provisional])
+            try await waitUntil("n2 knows of the ban", isBanned(stolen, on: away)) { $0 }
+            try away.leasectl.must("node", "ban", "n3")
+            let last = try away.leasectl.keys().sealing
+            #expect(![old, provisional].contains(last))
+            try node.leasectl.must("node", "ban", "n3")
+            try await lab.waitKeys([node, away], sealing: last, holding: [last])
+            try await expectRefusal(of: stolen, by: [node, away], counter: "datagramsUnknownKey")
+        }
+
+        @Test func `a member that was off during a ban returns after access has been enabled`() async throws {
+            let lab = try await Lab.cluster(nodes: 3)
+            let (node, away, stolen) = (lab.nodes[0], lab.nodes[1], lab.nodes[2])
+            try await banWhileOneIsOff(in: lab)
+            try node.leasectl.must("access", "enable")
+            try await node.restart()
+            try await away.bringUp()
+            let key = try node.leasectl.keys().sealing
+            try await waitUntil("n2 has the roster's key", away.leasectl.keys().sealing) { $0 == key }
+            let pods = try [node, away].map { try $0.addPod() }
+            #expect(try pods[0].ping(pods[1], limit: 20).succeeded)
+            try await expectRefusal(of: stolen, by: [node], counter: "datagramsOutdatedStranger")
         }
     }
 }

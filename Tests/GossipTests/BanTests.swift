@@ -71,6 +71,19 @@ import Testing
         #expect(done, "seed \(seed)")
     }
 
+    @Test(arguments: seeds) func `only members that hold a ban confirm it`(seed: UInt64) throws {
+        var cluster = try cluster(nodes: 5, seed: seed)
+        let ids = cluster.nodes.map(\.identity.nodeID)
+        cluster.kill(3)
+        cluster.give(.ledger(.ban(ids[4])), to: 0)
+        cluster.give(.confirmBan(ids[4]), to: 0)
+        cluster.run(for: .seconds(1))
+        #expect(cluster.nodes[0].gossip?.holders(ofBanOf: ids[4]) == [ids[1], ids[2]])
+        cluster.give(.ledger(.ban(ids[3])), to: 0)
+        cluster.give(.confirmBan(ids[3]), to: 0)
+        #expect(cluster.nodes[0].gossip?.holders(ofBanOf: ids[3]) == [], "a receipt counts for one ban")
+    }
+
     @Test func `no node bans itself, and no claim has the epoch of a ban`() throws {
         var cluster = try cluster(nodes: 2, seed: 3)
         cluster.give(.ledger(.ban(cluster.nodes[0].identity.nodeID)), to: 0)

@@ -26,7 +26,7 @@ import Testing
         (["device", "list"], []), (["device", "add"], ["printer", "192.168.1.50"]),
         (["device", "remove"], ["printer"]), (["device", "resume"], ["printer"]),
         (["client", "list"], []), (["client", "add"], ["laptop"]), (["client", "remove"], ["laptop"]),
-        (["client", "resume"], ["laptop"]), (["alert"], []),
+        (["client", "resume"], ["laptop"]), (["alert"], []), (["key", "export"], []),
     ]
 
     private static func run(_ arguments: [String]) throws -> LeasectlRun {
@@ -58,7 +58,7 @@ import Testing
     private static let reading: Set = [
         "list", "ping", "members", "status", "graph", "top", "trace", "routes", "explain", "events", "token",
         "key list", "db check", "version", "names list", "names serve", "names watch", "access show", "device list",
-        "client list", "access export", "alert", "names wait",
+        "client list", "access export", "alert", "names wait", "key export",
     ]
     /// Commands that begin something which other nodes finish.
     private static let waiting: Set = [

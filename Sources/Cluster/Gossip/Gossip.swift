@@ -89,6 +89,8 @@ package struct Gossip: Sendable {
     package var liveCount: Int { storage.parts.liveCount }
     /// The number of live members that are not suspected.
     package var aliveCount: Int { storage.parts.detector.aliveCount }
+    /// Returns the members that have answered `confirmBan` for this node.
+    package func holders(ofBanOf node: NodeID) -> Set<NodeID> { storage.parts.banReceipts.holders(ofBanOf: node) }
     /// Returns the age of the last report that this node holds from a peer across a metered uplink.
     package func reportAge(of node: NodeID, at now: Instant) -> Duration? {
         storage.parts.budget.reportAge(of: node, at: now)

@@ -34,6 +34,8 @@ package enum GossipInput: Sendable {
     case activity(PathActivity, of: NodeID)
     /// Send a request to a peer. `requestEnded` reports the result with the same number.
     case request(PeerRequest, to: NodeID, number: UInt64)
+    /// Ask live members to confirm the ban of this node. Repeat it until `Gossip.holders(ofBanOf:)` has them all.
+    case confirmBan(NodeID)
     /// The current report of this metered node.
     case report(OwnReport)
     /// Publish this body as this node's document of that kind.
@@ -107,6 +109,8 @@ package enum GossipEffect: Sendable {
     case takeNewIdentity
     /// A member sends cluster keys, encrypted to this node.
     case keyRing([UInt8], from: NodeID)
+    /// This node has answered the join request of a node that was not a member.
+    case welcomed(NodeID)
     case requestEnded(UInt64, PeerReply)
     /// This node is behind NAT. Members see it at this endpoint.
     case translated(Endpoint)

@@ -10,6 +10,7 @@ internal import Paths
 ///   `DatagramWriter` encodes outgoing datagrams.
 /// - `FailureDetector` knows the members, `PathTable` finds paths to them, and `Joiner` finds the cluster.
 /// - `LeaseLedger` decides who owns which subnet, `Broadcasts` spreads updates, and `TableSync` compares whole tables.
+/// - `BanReceipts` finds out which members hold a ban.
 /// - `CommandRelay` sends requests to single peers, and `DocumentExchange` spreads signed documents.
 /// - `AccessKeeper` holds a managed cluster's roster, and `RosterOffers` decides which machines are offered it.
 /// - `MeteredLinks` connects a metered node with its contact, and `UplinkBudget` limits the requests that cross its uplink.
@@ -36,6 +37,7 @@ struct GossipParts: ~Copyable, Sendable {
     private(set) var budget: UplinkBudget
     private(set) var access: AccessKeeper?
     private var rosterOffers: RosterOffers
+    private(set) var banReceipts: BanReceipts
 
     private var isRunning: Bool
     private var restored: [StoredMember]
@@ -77,6 +79,7 @@ struct GossipParts: ~Copyable, Sendable {
         budget = UplinkBudget(nodeID: configuration.identity.nodeID)
         access = configuration.access
         rosterOffers = RosterOffers()
+        banReceipts = BanReceipts()
         isRunning = false
         self.restored = restored
         restoredRevocations = revocations
@@ -106,6 +109,7 @@ struct GossipParts: ~Copyable, Sendable {
         budget = other.budget
         access = other.access
         rosterOffers = other.rosterOffers
+        banReceipts = other.banReceipts
         isRunning = other.isRunning
         restored = other.restored
         restoredRevocations = other.restoredRevocations
@@ -172,6 +176,7 @@ struct GossipParts: ~Copyable, Sendable {
             feedDetector(.policy(node, paths.peers.policy(for: node)), now)
             if activity == .woken { metered.needContact(now) }
         case .request(let request, let peer, let number): ask(request, number: number, of: peer, now)
+        case .confirmBan(let node): confirmBan(of: node)
         case .report(let report): budget.setReport(report)
         case .publish(let kind, let body): feedDocuments(.publish(kind, body), now)
         case .document(let document): feedDocuments(.add(document), now)
@@ -395,6 +400,10 @@ struct GossipParts: ~Copyable, Sendable {
                 effects.append(.ownersChanged)
             case .event(let event): effects.append(.event(.lease(event)))
             case .revoke(let revocation):
+                // Tell a banned node at once: it cannot read the members' answers after the key has changed.
+                if revocation.revocation.isBan {
+                    send([.revocation(revocation)], to: revocation.revocation.nodeID, piggyback: false)
+                }
                 broadcasts.add(.revocation(revocation.revocation), now)
                 metered.post(.update(.revocation(revocation.revocation)), from: nodeID, detector, now)
                 sync.noteChange(now)
@@ -741,6 +750,7 @@ struct GossipParts: ~Copyable, Sendable {
             send(
                 [.welcome(joiner.sharedOffer, tableHash: tableHash), ownRecord].compactMap(\.self), to: source,
                 piggyback: false)
+            if members[sender] == nil { effects.append(.welcomed(sender)) }
             return
         case .welcome(let offer, let theirHash): return welcomed(offer, theirHash, by: sender, at: source, now)
         case .announcement:
@@ -1013,11 +1023,20 @@ struct GossipParts: ~Copyable, Sendable {
 
     private mutating func merge(_ revocation: SignedRevocation, from sender: NodeID, _ now: Instant) {
         let wasFetched = sync.arrived(.revocation(revocation.revocation), now)
+        if members[sender] != nil { banReceipts.note(revocation.revocation, from: sender) }
         guard verifier.admits(revocation, ledger, now) else { return }
         sync.noteChange(now)
         if !wasFetched { broadcasts.add(.revocation(revocation.revocation), now) }
         metered.post(.update(.revocation(revocation.revocation)), from: sender, detector, now)
         feedLedger(.revocation(revocation), now)
+    }
+
+    private mutating func confirmBan(of node: NodeID) {
+        guard isRunning, let ban = ledger?.table.revocations[Revocation(banning: node)] else { return }
+        let live = members.all.filter { $0.value.liveness.isLive }.map(\.key).sorted()
+        for member in banReceipts.ask(for: ban.revocation, among: live, using: &random) {
+            send([.revocation(ban), .want([.revocation(ban.revocation)])], to: member, piggyback: false)
+        }
     }
 
     private mutating func makeRoom(for received: ReceivedRecord, _ now: Instant) -> Bool {

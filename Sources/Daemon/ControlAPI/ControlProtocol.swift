@@ -55,6 +55,7 @@ package enum ControlMethods {
     package static let serveNames = ControlMethod<NoParameters, NamesStatus>("serveNames")
     package static let token = ControlMethod<NoParameters, TokenInfo>("token")
     package static let keyList = ControlMethod<NoParameters, KeyRingInfo>("keyList")
+    package static let keyExport = ControlMethod<NoParameters, KeyFileInfo>("keyExport")
     package static let access = ControlMethod<NoParameters, AccessInfo>("access")
     package static let guests = ControlMethod<NoParameters, GuestsInfo>("guests")
     // Operations. Each takes `dryRun`, and refuses parameters that it does not know.
@@ -104,7 +105,9 @@ package enum ControlMethods {
         accessExport.name,
     ]
 
-    static func mayChangeState(_ method: String) -> Bool { !forReaders.contains(method) && method != token.name }
+    static func mayChangeState(_ method: String) -> Bool {
+        !forReaders.contains(method) && method != token.name && method != keyExport.name
+    }
 }
 
 package struct NoParameters: Codable, Hashable, Sendable {

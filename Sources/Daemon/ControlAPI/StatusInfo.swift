@@ -370,6 +370,25 @@ package struct KeyChoice: Codable, Hashable, Sendable {
 
 /// The effect of a ban.
 package struct BanInfo: Codable, Hashable, Sendable {
+    /// The change of an open cluster's key. A dry run reports what would happen.
+    package struct Rotation: Codable, Hashable, Sendable {
+        /// The id of the sealing key. Null if a dry run would make a new one.
+        @ExplicitNull package var key: String?
+        /// Whether this command has made that key.
+        package var changed: Bool
+        /// Whether the cluster has dropped every key that the banned node could know.
+        package var finished: Bool
+        /// The members that are off, or have not confirmed the ban and the key.
+        package var waitingFor: [String]
+
+        package init(key: String?, changed: Bool, finished: Bool, waitingFor: [String]) {
+            self.key = key
+            self.changed = changed
+            self.finished = finished
+            self.waitingFor = waitingFor
+        }
+    }
+
     package var node: String
     package var nodeID: NodeIdentifier
     /// The subnet that the node loses. Null if it holds none.
@@ -379,6 +398,8 @@ package struct BanInfo: Codable, Hashable, Sendable {
     package var dryRun: Bool
     /// The operator's next steps, in words.
     package var advice: String
+    /// Null in a managed cluster, and in a cluster without a key.
+    @ExplicitNull package var rotation: Rotation?
 
     package init(
         node: String, nodeID: NodeIdentifier, subnet: IPv4Block?, liveness: Liveness, alreadyBanned: Bool, dryRun: Bool,
@@ -420,6 +441,18 @@ package struct TokenInfo: Codable, Hashable, Sendable {
     package var token: String
 
     package init(token: String) { self.token = token }
+}
+
+package struct KeyFileInfo: Codable, Hashable, Sendable {
+    /// The id of the key.
+    package var id: String
+    /// The content of a file for --key-file. Contains the cluster's key.
+    package var text: String
+
+    package init(id: String, text: String) {
+        self.id = id
+        self.text = text
+    }
 }
 
 package struct TestPacketRequest: Codable, Hashable, Sendable {

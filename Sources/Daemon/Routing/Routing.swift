@@ -983,7 +983,7 @@ extension GossipEffect {
     fileprivate var concernedPeers: PeerScope? {
         switch self {
         case .send, .sendAtDoor, .sendFromPort, .keepalive, .resolveSeeds, .requested, .requestEnded,
-            .documentsChanged, .keyRing:
+            .documentsChanged, .keyRing, .welcomed:
             nil
         case .pathChanged(let node), .event(.liveness(let node, _)): PeerScope([node])
         case .peersChanged(let nodes): PeerScope(Set(nodes))

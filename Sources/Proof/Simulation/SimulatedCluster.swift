@@ -199,7 +199,7 @@ package struct SimulatedCluster {
             judge(event, of: index)
         case .resolveSeeds:
             queue.add(.resolved(index, run: nodes[index].run), at: now + .milliseconds(1))
-        case .revocationsChanged, .ownersChanged, .pathChanged, .keyRing, .translated: break
+        case .revocationsChanged, .ownersChanged, .pathChanged, .keyRing, .welcomed, .translated: break
         case .requestEnded(let number, let reply): nodes[index].replies[number] = reply
         case .requested, .documentsChanged, .rosterChanged, .refused: break
         }

@@ -13,7 +13,7 @@ struct Key: ParsableCommand {
             ID --wait` makes them encrypt with it; then `leasectl key remove ID --wait` removes the old one. A machine \
             that was off catches up if it returns before the old key is removed. After that, it needs a new token.
             """,
-        subcommands: [KeyList.self, KeyAdd.self, KeyUse.self, KeyRemove.self])
+        subcommands: [KeyList.self, KeyAdd.self, KeyUse.self, KeyRemove.self, KeyExport.self])
 }
 
 private let idHelp = ArgumentHelp("As `leasectl key list` shows it.", valueName: "id")
@@ -173,6 +173,26 @@ struct KeyRemove: ParsableCommand {
         guard ["y", "yes"].contains(readLine()?.lowercased()) else {
             throw ControlError(.conflict, "key \(id) stays; remove it when these machines are back")
         }
+    }
+}
+
+struct KeyExport: ParsableCommand {
+    static let configuration = CommandConfiguration(
+        commandName: "export", abstract: "Print a key file with the key in use. Keep it secret.",
+        discussion: """
+            After `node ban` or a rotation, new machines need it in their --key-file, or in the Kubernetes Secret. A \
+            member that reads the new file removes all other keys from the cluster, so a machine that is off needs the \
+            new file too. On Kubernetes, delete the Secret, and recreate it:
+
+            leasectl key export | kubectl -n kube-system create secret generic felt --from-file=key=/dev/stdin
+
+            Example: (umask 077; leasectl key export >felt.key)
+            """)
+    @OptionGroup(visibility: .hidden) var options: GlobalOptions
+
+    func run() throws {
+        let file = try options.connect().call(ControlMethods.keyExport)
+        try options.print(file, names: [file.id]) { _ in file.text }
     }
 }
 

@@ -254,13 +254,19 @@ struct ForgetNode: ParsableCommand {
 struct NodeBan: ParsableCommand {
     static let configuration = CommandConfiguration(
         commandName: "ban",
-        abstract: "Refuse a machine's identity permanently.",
+        abstract: "Refuse a machine's identity permanently, and rotate the cluster's key.",
         discussion: """
             Use it for a stolen machine of an open cluster. For one that is only broken, see `node forget`.
 
             It also applies to a machine that is off, and when that machine returns. A ban cannot be undone for \
-            that identity. Rotate the key afterwards, because the machine has it. After `leasectl access enable`, \
-            this does the same as `node remove`.
+            that identity. After `leasectl access enable`, this does the same as `node remove`.
+
+            The machine knows the cluster's key, so the other members switch to a new one. Old tokens, key files and \
+            a Kubernetes Secret then admit no new machine: renew them with `leasectl token` and `leasectl key export`.
+
+            Exits with 5 if another member is off: the ban holds, but the machine could return through that member \
+            under a new identity. Only `leasectl access enable` prevents that. Repeat the command when the member is \
+            back, to finish the rotation. After that, repeating it changes nothing.
 
             Example: leasectl node ban shop3
             """)
@@ -275,12 +281,18 @@ struct NodeBan: ParsableCommand {
 
     func run() throws {
         let request = LeaseRequest(node: node, dryRun: dryRun, force: consent.force)
+        var options = options
+        // The daemon waits for the members at each step of the rotation.
+        options.timeout = options.givenTimeout ?? 70
         let ban = try options.connect().call(ControlMethods.nodeBan, request)
         try options.print(ban, names: [ban.nodeID.rawValue]) { _ in
             let who = "\(ban.node) (\(ban.nodeID.short), \(ban.liveness))".shown
-            if ban.alreadyBanned { return "\(who) is banned already\n" }
+            if ban.alreadyBanned {
+                return "\(who) is banned already\n" + (ban.rotation == nil ? "" : "\(ban.advice)\n")
+            }
             let subnet = ban.subnet.map { "; it loses \($0)" } ?? ""
             return "\(ban.dryRun ? "would ban" : "banned") \(who)\(subnet)\n\(ban.advice)\n"
         }
+        if ban.rotation?.finished == false, !dryRun { throw ExitCode(Status.unhealthy) }
     }
 }

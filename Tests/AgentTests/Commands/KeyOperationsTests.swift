@@ -44,14 +44,21 @@ import Testing
         #expect(try cluster.view(1).keysInUse?.ids.contains(second.id) == true)
     }
 
-    @Test func `a ban is stored before the operator gets the answer`() throws {
+    @Test func `no machine bans itself`() throws {
+        let request = LeaseRequest(node: "hq")
+        let refusal = try openCluster().refusal { try KeyOperations(view: $0).ban(request, generated: second) }
+        #expect(refusal.code == .conflict)
+    }
+
+    @Test func `an exported key file has the cluster's identity and only the key in use`() throws {
         let cluster = try openCluster()
-        #expect(try cluster.refusal { try KeyOperations(view: $0).ban(LeaseRequest(node: "hq")) }.code == .conflict)
-        try cluster.run { try KeyOperations(view: $0).ban(LeaseRequest(node: "shop1")) }
-        guard case .storeRevocation(let stored)? = cluster.effects.last else {
-            Issue.record("the last effect does not store the ban")
-            return
-        }
-        #expect(stored.revocation == Revocation(banning: cluster.id(1)))
+        try cluster.keyRing?.state.add(second)
+        let file = try KeyOperations(view: cluster.view()).export()
+        #expect(file.text == "# cluster 0000000000000001\n\(first.base64)\n")
+    }
+
+    @Test func `a managed cluster exports no key file`() throws {
+        let view = try OperatedCluster.managed(["hq", "shop1"]).view()
+        #expect(throws: ControlError.self) { try KeyOperations(view: view).export() }
     }
 }

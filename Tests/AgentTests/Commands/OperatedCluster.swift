@@ -20,6 +20,8 @@ final class OperatedCluster {
     /// The keys of an open cluster, and the file of guests. All machines share them.
     var keyRing: KeyRingFile?
     var guests = Guests()
+    /// Another operator's change, which follows each change of the keys.
+    var afterKeyChange: (inout KeyRingState) throws -> Void = { _ in }
     /// The guests' addresses that containers have.
     var takenAddresses: Set<IPv4Address> = []
     /// What all machines have read from their workers.
@@ -121,6 +123,14 @@ final class OperatedCluster {
         wait(40)
     }
 
+    /// Lets the running machines publish the ids of the shared keys.
+    func showKeys() {
+        let ids = keyRing?.state.ids.map(\.bits) ?? []
+        let security = NodeSecurity(agreementKey: Array(repeating: 1, count: 32), keyIDs: ids)
+        for node in simulation.running { simulation.give(.ledger(.secured(security)), to: node.index) }
+        wait(2)
+    }
+
     func runContainers(_ count: Int, on index: Int) throws {
         containers[NodeSubnet(node: id(index), subnet: try #require(subnet(index)))] = count
     }
@@ -220,7 +230,12 @@ final class OperatedCluster {
         case .changeKeys(let edit):
             var file = try #require(keyRing)
             try edit(&file.state)
+            try afterKeyChange(&file.state)
             keyRing = file
+        case .awaitKeys: showKeys()
+        case .confirmBan(let node):
+            simulation.give(.confirmBan(node), to: index)
+            wait(1)
         case .changeGuests(let dryRun, let edit):
             var changed = guests
             try changed.change(after: 0, random: random.next(), edit)

@@ -254,7 +254,7 @@ extension OperatedCluster {
             MachineRequest(node: word, force: true, dryRun: nil), LeaseRequest(node: word, force: true)
         )
         try expectRefusal(naming: machines) { try AccessOperations(view: $0).remove(removal) }
-        try expectRefusal(naming: machines) { try KeyOperations(view: $0).ban(ban) }
+        try expectRefusal(naming: machines) { try KeyOperations(view: $0).ban(ban, generated: ClusterKey()) }
         try expectRefusal(naming: machines) { try LeaseOperations(view: $0).forget(ban) }
     }
 

@@ -70,6 +70,22 @@ import Testing
         var rings: Set<[KeyID]> { Set(keepers.map { $0.state?.ids ?? [] }) }
     }
 
+    @Test func `a machine that joins after a rotation gets the ring's history`() throws {
+        let (old, new) = (ClusterKey(), ClusterKey())
+        var cluster = Cluster(nodes: 2, ring: KeyRing(sealing: old))
+        try cluster.give(.welcomed(cluster.peer(1)), to: 0)
+        #expect(cluster.passed == 0, "a ring that has never changed is not sent")
+        try cluster.change(0) {
+            try $0.add(new)
+            try $0.use(new.id)
+            try $0.remove(old.id)
+        }
+        let fromToken = KeyRingFile(clusterID: 1, state: KeyRingState(KeyRing(sealing: new)))
+        cluster.keepers[1] = KeyKeeper(file: fromToken, randomSeed: 1)
+        try cluster.give(.welcomed(cluster.peer(1)), to: 0)
+        #expect(cluster.keepers[1].state == cluster.keepers[0].state)
+    }
+
     @Test(arguments: [(0, 6), (5, 2)])
     func `a slow peer is sent the ring again only after its time-out`(seconds: Int, sent: Int) throws {
         var cluster = Cluster(nodes: 2, ring: KeyRing(sealing: ClusterKey()))

@@ -59,6 +59,10 @@ enum CommandEffect: Sendable {
     case awaitRoster(version: UInt64)
     /// Edit the key ring of an open cluster, and save it.
     case changeKeys(@Sendable (inout KeyRingState) throws -> Void)
+    /// Give these members time to show the same keys as this node, even across a slow link.
+    case awaitKeys(Set<NodeID>)
+    /// Give the live members time to confirm the ban of this node.
+    case confirmBan(NodeID)
     /// Read, edit and write the file of guests in one step. The result goes into `Answers.guests`.
     case changeGuests(dryRun: Bool, @Sendable (inout Guests) throws -> Void)
     case log(String)

@@ -29,6 +29,17 @@ struct KeyOperations: Sendable {
         return ring
     }
 
+    /// Returns the text of a key file for new machines. It has only the sealing key, so it revives no older key.
+    func export() throws -> KeyFileInfo {
+        guard !view.gossip.isManaged else {
+            throw ControlError(.conflict, "a managed cluster admits no machine by a key file; use: leasectl invite")
+        }
+        guard let key = view.keyKeeper.state?.ring.sealing else {
+            throw ControlError(.conflict, "the cluster is not encrypted (--insecure): it has no keys")
+        }
+        return KeyFileInfo(id: "\(key.id)", text: "# cluster \(view.setup.clusterID.hexadecimal)\n\(key.base64)\n")
+    }
+
     /// - Parameter generated: the key to add if the request has none.
     func add(_ addition: KeyAddition, generated: ClusterKey) throws -> Decision<KeyAddedInfo> {
         let key = try addition.key.map(parse) ?? generated
@@ -88,22 +99,24 @@ struct KeyOperations: Sendable {
         }
     }
 
-    func ban(_ request: LeaseRequest) throws -> Decision<BanInfo> {
+    /// - Parameter generated: the key that replaces an open cluster's keys.
+    func ban(_ request: LeaseRequest, generated: ClusterKey) throws -> Decision<BanInfo> {
         if view.gossip.isManaged { return try AccessOperations(view: view).ban(request) }
         let nodeID = try view.nodeToBan(request.node ?? "")
         var (claim, info) = try view.ban(nodeID, dryRun: request.dryRun)
         if let claim, let loss = try view.loss(of: claim, by: nodeID) {
             try Consent(request).check(loss)
-            info.advice = "\(loss); \(info.advice)"
+            info.advice = info.advice.isEmpty ? loss : "\(loss); \(info.advice)"
         }
-        guard !info.alreadyBanned, !info.dryRun else { return Decision(info) }
-        return Decision(effects: [.ledger(.ban(nodeID))]) { [info] view in
+        let rotation = BanRotation(banned: nodeID, info: info, generated: generated)
+        guard !info.alreadyBanned, !info.dryRun else { return rotation.start(view) }
+        return Decision(effects: [.ledger(.ban(nodeID))]) { view in
             guard let ban = view.gossip.ledger?.table.revocations[Revocation(banning: nodeID)] else {
                 throw ControlError(
                     .unavailable, "this node does not know the cluster's settings yet; try again, or on another node")
             }
-            // The ban must be on this node's disk before the operator gets the answer.
-            return Decision(info, effects: [.storeRevocation(ban)])
+            // The ban must be on this node's disk before the new key is, and before the operator gets the answer.
+            return Decision(effects: [.storeRevocation(ban)], then: rotation.start)
         }
     }
 }
@@ -121,10 +134,7 @@ extension ClusterView {
             node: member?.node ?? nodeID.short, nodeID: nodeID.identifier, subnet: claim?.subnet,
             liveness: member?.liveness ?? .unreachable, alreadyBanned: wasBanned, dryRun: dryRun == true,
             advice: keyKeeper.state == nil
-                ? "the cluster has no key: the machine can come back under a new identity"
-                : "it still knows the cluster key and could come back under a new identity: rotate the key now with "
-                    + "`leasectl key add --generate`, `key use`, `key remove`. Only `leasectl access enable` "
-                    + "also keeps it from returning through a machine that is off now")
+                ? "the cluster has no key: the machine can come back under a new identity" : "")
         return (claim, info)
     }
 }

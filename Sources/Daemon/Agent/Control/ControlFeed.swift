@@ -28,6 +28,7 @@ struct ControlHandlers: Sendable {
         registry.on(ControlMethods.testPackets) { try await sendTestPackets($0) }
         registry.on(ControlMethods.testPaths) { await testPaths() }
         registry.on(ControlMethods.keyList) { try await KeyOperations(view: daemon.view).list() }
+        registry.on(ControlMethods.keyExport) { try await KeyOperations(view: daemon.view).export() }
         registry.on(ControlMethods.access) { await daemon.view.accessInfo }
         registry.on(ControlMethods.accessExport) { try await AccessFileOperations(view: daemon.view).export() }
         registry.on(ControlMethods.names) { try await NameOperations(daemon: daemon).list($0) }
@@ -56,7 +57,7 @@ struct ControlHandlers: Sendable {
         on(ControlMethods.keyAdd) { try KeyOperations(view: $0).add($1, generated: ClusterKey()) }
         on(ControlMethods.keyUse) { try KeyOperations(view: $0).use($1) }
         on(ControlMethods.keyRemove) { try KeyOperations(view: $0).remove($1) }
-        on(ControlMethods.nodeBan) { try KeyOperations(view: $0).ban($1) }
+        on(ControlMethods.nodeBan) { try KeyOperations(view: $0).ban($1, generated: ClusterKey()) }
         on(ControlMethods.accessEnable) { try AccessOperations(view: $0).enable($1, generated: RecoveryCode()) }
         on(ControlMethods.accessRecover) { try RecoveryOperations(view: $0).recover($1) }
         on(ControlMethods.recoveryLine) { try RecoveryOperations(view: $0).showLine($1) }

@@ -128,6 +128,8 @@ extension Daemon {
                 try await Task.sleep(for: .milliseconds(20))
             } while !view.isRosterInForce(version) && clock.now < deadline
         case .changeKeys(let edit): try await changeKeys(edit)
+        case .awaitKeys(let members): await awaitKeys(for: .seconds(15), at: members.contains)
+        case .confirmBan(let node): await confirmBan(of: node)
         case .changeGuests(let dryRun, let edit): answers.guests = try await changeGuests(dryRun: dryRun, edit)
         case .log(let command): log.notice("operator command: \(command)", id: "ordered")
         }

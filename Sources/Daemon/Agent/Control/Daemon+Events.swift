@@ -39,7 +39,7 @@ extension Daemon {
         case .membersFull(let nodeID):
             let message =
                 "the member table is full; \(nodeID.short) was refused. Is a node inventing members? "
-                + "See `leasectl members`, ban it and rotate the key"
+                + "See `leasectl members`, and ban it"
             log.error(message, id: "members-full")
             publish(.membersFull, message: message)
         case .commanded(let command, let sender):

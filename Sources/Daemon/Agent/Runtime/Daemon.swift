@@ -302,6 +302,7 @@ extension Daemon {
                 id: "identity-contested")
             finish(.newIdentity)
         case .keyRing(let sealed, let sender): mergeKeys(sealed, from: sender)
+        case .welcomed(let node): if let peer = gossip.keyPeer(node) { feedKeyKeeper(.welcomed(peer)) }
         case .requestEnded(let number, let reply): requestEnded(number, reply)
         case .requested(let request, let number, let peer): answer(request, number: number, to: peer)
         case .translated(let endpoint): translated(as: endpoint)

@@ -113,10 +113,26 @@ extension Daemon {
     func changeKeys(_ change: @Sendable (inout KeyRingState) throws -> Void) async throws {
         guard let ring = try keyKeeper.change({ try change(&$0.state) }) else { return }
         try await saveChange(ring)
-        let deadline = clock.now + .seconds(3)
-        while gossip.liveKeyPeers.contains(where: keyKeeper.lacksKeys), clock.now < deadline {
+        await awaitKeys(for: .seconds(3)) { _ in true }
+    }
+
+    /// Waits until the chosen live peers show this node's keys, or the time is up.
+    func awaitKeys(for timeout: Duration, at isChosen: (NodeID) -> Bool) async {
+        let deadline = clock.now + timeout
+        while gossip.liveKeyPeers.contains(where: { isChosen($0.nodeID) && keyKeeper.lacksKeys($0) }),
+            clock.now < deadline
+        {
             try? await Task.sleep(for: .milliseconds(50))
         }
+    }
+
+    /// Asks the live members for a ban until all have confirmed it, or the time is up.
+    func confirmBan(of node: NodeID) async {
+        let deadline = clock.now + .seconds(10)
+        repeat {
+            feedGossip(.confirmBan(node))
+            try? await Task.sleep(for: .milliseconds(250))
+        } while !gossip.holders(ofBanOf: node).isSuperset(of: gossip.liveKeyPeers.map(\.nodeID)) && clock.now < deadline
     }
 
     /// SIGHUP: applies changes in --key-file, as a start does.

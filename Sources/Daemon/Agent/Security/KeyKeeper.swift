@@ -32,6 +32,8 @@ struct KeyKeeper: Sendable {
         case peersChanged([Peer])
         /// A peer has sent a datagram under this key.
         case heard(Peer, key: KeyID)
+        /// A new member has joined through this node.
+        case welcomed(Peer)
         /// A peer has sent its ring.
         case received(KeyRingState, from: NodeID)
         case saved(KeyRingFile)
@@ -143,6 +145,10 @@ struct KeyKeeper: Sendable {
             if answered.count >= Self.maxAnswered { answered = [:] }
             answered[peer.nodeID] = now
             return [.pass(file.state, to: peer, key: key)]
+        case .welcomed(let peer):
+            // A token carries only the key. Without the ring's history, the member's changes could lose a merge.
+            guard file.state.hasHistory, !lacksKeys(peer) else { return [] }
+            return [.pass(file.state, to: peer, key: file.state.sealingID)]
         case .received(let theirs, let sender):
             let merged = wanted.state.merged(with: theirs)
             guard merged != wanted.state else { return [] }

@@ -98,16 +98,21 @@ package struct KeyRingState: Hashable, Sendable {
 
     package func wasRemoved(_ id: KeyID) -> Bool { entries[id] != nil && !holds(id) }
 
+    /// Whether the ring has changed since it was made from a token or a key file.
+    var hasHistory: Bool { clock > 0 }
+
+    func hasMark(_ mark: KeyID) -> Bool { entries[mark] != nil }
+
     private func holds(_ id: KeyID) -> Bool { id == choice.id || entries[id]?.key != nil }
 
     // MARK: Operations
 
     private var clock: UInt64 { max(choice.at, entries.values.map(\.added).max() ?? 0) }
 
-    package mutating func add(_ key: ClusterKey) throws(KeyRingError) {
+    package mutating func add(_ key: ClusterKey, limit: Int = maxKeys) throws(KeyRingError) {
         guard !holds(key.id) else { throw .known(key.id) }
         guard entries[key.id] == nil else { throw .wasRemoved(key.id) }
-        guard ids.count < Self.maxKeys else { throw .full }
+        guard ids.count < limit else { throw .full }
         guard entries.count < Self.maxRemembered else { throw .exhausted }
         entries[key.id] = Entry(added: clock + 1, key: key)
     }
@@ -116,6 +121,19 @@ package struct KeyRingState: Hashable, Sendable {
         guard id != choice.id else { return }
         guard let key = entries[id]?.key else { throw .unknown(id) }
         choice = Choice(key, at: clock + 1)
+    }
+
+    /// Seals with a key, and makes all other keys outdated. Does nothing if the key has been removed.
+    mutating func supersedeAll(with id: KeyID) {
+        guard let key = entries[id]?.key else { return }
+        choice = Choice(key, at: clock + 1)
+        entries[id]?.added = choice.at
+    }
+
+    /// Records a fact for all nodes, in the form of a removed key. It travels with the next change of the keys.
+    mutating func addMark(_ mark: KeyID) {
+        guard entries[mark] == nil, entries.count < Self.maxRemembered else { return }
+        entries[mark] = Entry(added: 0, key: nil)
     }
 
     package mutating func remove(_ id: KeyID) throws(KeyRingError) {
@@ -162,7 +180,7 @@ package enum KeyRingError: Error, Hashable, Sendable, CustomStringConvertible {
         case .unknown(let id): "there is no key \(id); see: leasectl key list"
         case .wasRemoved(let id): "key \(id) was removed from this cluster and is not taken again; generate a new one"
         case .seals(let id): "key \(id) is in use; switch to another one with `leasectl key use` first"
-        case .full: "the cluster has \(KeyRingState.maxKeys) keys; remove one with `leasectl key remove`"
+        case .full: "the cluster has \(KeyRingState.maxKeys) keys or more; remove one with `leasectl key remove`"
         case .exhausted:
             "the key ring is full: it remembers \(KeyRingState.maxRemembered) keys, including removed ones"
         }

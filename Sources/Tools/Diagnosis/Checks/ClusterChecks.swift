@@ -169,6 +169,6 @@ enum ClusterChecks {
                 "Someone who has the cluster's key is creating fake members. They stay listed until real nodes replace them.",
             fix: .run(
                 "\(.leasectl) events",
-                note: "shows who; then run\(place) \(ban), and \(.leasectl) key add --generate for a new key"))
+                note: "shows who; then run\(place) \(ban), which also changes the key"))
     }
 }

@@ -268,6 +268,23 @@ import Testing
     }
 
     @Test(arguments: [true, false])
+    func `the first routes wait for the filter, but not for a tool that hangs`(hangs: Bool) throws {
+        var bench = try Bench()
+        let pool = try SubnetPool(network: IPv4Block(parsing: "10.244.0.0/16"))
+        var plan = FirewallPlan(
+            masquerades: false, runtimes: RuntimeRules(network: pool.network, devices: []), keepsRuntimes: true)
+        plan.filter = PacketFilter(
+            DataplaneConfiguration(settings: NetworkSettings(pool: pool), vtepMAC: MACAddress(locallyAdministered: 1)))
+        bench.situation.firewall = plan
+        bench.give(.planChanged)
+        bench.run(for: .seconds(4))
+        #expect(bench.reconciliations() == 0)
+        if hangs { bench.run(for: .seconds(1)) } else { bench.give(.rulesKept(FirewallReport(plan, .success(true)))) }
+        #expect(bench.reconciliations() == 1)
+        #expect(bench.reconciler.nextDeadline == nil)
+    }
+
+    @Test(arguments: [true, false])
     func `WireGuard's device comes after the rules that give it gossip's port`(areKept: Bool) throws {
         var bench = try Bench()
         let runtimes = RuntimeRules(network: try IPv4Block(parsing: "10.244.0.0/16"), devices: ["flannel-wg"])

@@ -112,7 +112,13 @@ package struct Reconciler: Sendable {
     private var publishingProblem: String?
     private var selection = Job.idle
     private var isSearching = false
+    /// Until when the first routes wait for the filter. Nil before that wait has begun.
+    private var filterTimeout: Instant?
+    private var awaitsFilter = false
     private var effects: [Effect] = []
+
+    /// The filter's table is written within this time, but another firewall's tool may delay the report for longer.
+    private static let maxFilterWait = Duration.seconds(5)
 
     init(underlay: Underlay) { self.underlay = underlay }
 
@@ -141,7 +147,9 @@ package struct Reconciler: Sendable {
     }
 
     /// When `handle(.tick)` is due. Nil if nothing is pending.
-    var nextDeadline: Instant? { [routes.nextDeadline, rules.nextDeadline].lazy.compactMap(\.self).min() }
+    var nextDeadline: Instant? {
+        [routes.nextDeadline, rules.nextDeadline, awaitsFilter ? filterTimeout : nil].lazy.compactMap(\.self).min()
+    }
 
     mutating func handle(_ input: Input, _ situation: Situation, at now: Instant) -> [Effect] {
         switch input {
@@ -171,7 +179,7 @@ package struct Reconciler: Sendable {
             searchContainers(situation)
             if includingRules { keepRules(situation, now) }
         case .tick:
-            if routes.advance(to: now) { reconcile(situation, now) }
+            if routes.advance(to: now) || awaitsFilter { reconcile(situation, now) }
             if let plan = rules.advance(situation.firewall, to: now) { effects.append(.keepRules(plan)) }
         }
         becomeReady(situation)
@@ -182,11 +190,19 @@ package struct Reconciler: Sendable {
     // MARK: Routes
 
     private mutating func reconcile(_ situation: Situation, _ now: Instant) {
+        awaitsFilter = false
         guard routes.isIdle else { return routes.invalidate() }
         // Until the node knows the cluster's state, the kernel's entries stay, so a restart removes no route.
         guard situation.mayBegin, report != nil || situation.holding != .undecided else { return }
         let (wanted, hasTriedRules) = (situation.firewall, rules.report != nil)
-        if report == nil, wanted?.comesFirst == true, !hasTriedRules {
+        let isFirst = report == nil && !hasTriedRules
+        if isFirst, wanted?.hasFilter == true {
+            // Without the filter, a new device or route would serve anyone.
+            let timeout = filterTimeout ?? now + Self.maxFilterWait
+            filterTimeout = timeout
+            awaitsFilter = now < timeout
+        }
+        if awaitsFilter || isFirst && wanted?.comesFirst == true {
             routes.invalidate()
             if rules.isIdle { keepRules(situation, now) }
             return
@@ -197,7 +213,7 @@ package struct Reconciler: Sendable {
         if wanted?.access != rules.checked?.access || wanted?.names != rules.checked?.names {
             keepRules(situation, now)
         }
-        // At the start nft runs in parallel with the first reconciliation, unless the rules depend on the new devices.
+        // Without a filter, nft runs in parallel with the first reconciliation, unless the rules depend on the new devices.
         if !hasTriedRules, rules.isIdle, wanted?.forwardsContainers == false { keepRules(situation, now) }
     }
 

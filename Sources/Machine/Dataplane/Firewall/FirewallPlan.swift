@@ -55,6 +55,9 @@ package struct FirewallPlan: Hashable, Sendable {
         return ConnectionCounters(network: runtimes.identity, subnet: subnet, ingress: filter.ingress, guests: guests)
     }
 
+    /// Whether the rules keep strangers out.
+    package var hasFilter: Bool { filter?.admitsOnlyMembers == true }
+
     /// Whether the rules have to be tried before the devices and routes. WireGuard's first packet opens this site's
     /// router only for the port that it leaves from, and a route that is removed must not let cleartext out. No
     /// tunnel opens before its allow rules, and a restart must not take the guests' routes away.

@@ -101,8 +101,10 @@ extension Integration {
             try await lab.joinByToken(.vxlan)
             let (web, near, far) = (try node.addMasqueradedNetwork(1), node.pods[0], peer.pods[0])
             let mac = try peer.namespace.run("cat", "/sys/class/net/flannel.1/address").lines[0]
+            // The peer's VXLAN device also listens at an address that the cluster does not know.
+            try peer.namespace.ip("addr add 192.168.50.102/24 dev eth0")
             try web.ip(
-                "link add vx up type vxlan id 1 dstport 8472 remote \(peer.address)",
+                "link add vx up type vxlan id 1 dstport 8472 remote 192.168.50.102",
                 "addr add \(near.address)/32 dev vx",
                 "neigh add \(far.address) lladdr \(mac) dev vx", "route add \(far.address) dev vx")
             let boxes = [try await lab.mailbox(in: far.namespace), try await lab.mailbox(in: peer.namespace)]

@@ -176,9 +176,19 @@ extension AnyIPBlock {
     var isInnerSource: String {
         prefixLength == 0 ? "" : "\(family.innerSource) & \(family.mask(prefixLength).asNumber) == \(base.asNumber)"
     }
+
+    /// The condition that a VXLAN packet carries a packet for the block, which for IPv6 is a /64 or wider.
+    var isInnerDestination: String {
+        let field = family == .v4 ? "@th,368,32" : "@th,432,64"
+        let isInBlock = "\(field) & \(family.mask(prefixLength).leadingNumber) == \(base.leadingNumber)"
+        return "\(IPFamily.innerEtherType) \(family.etherType) \(isInBlock)"
+    }
 }
 
 extension AnyIPAddress {
+    /// The address's first 64 bits as a number. A rule over netlink can compare no more at once.
+    var leadingNumber: String { "0x" + networkBytes.prefix(8).map(\.hexadecimal).joined() }
+
     /// The address as a number, which nft can compare with raw bytes of a packet.
     var asNumber: String { v4.map { "\($0.bits)" } ?? "0x" + networkBytes.map(\.hexadecimal).joined() }
 }

@@ -41,8 +41,9 @@ struct OtherNetworkRules {
     private var selecting: [String] {
         var rules = ["\(TrustedBridges.isOutput) return"]
         // Anyone can write a VXLAN packet with an ordinary socket. A virtual machine may be a member itself.
-        rules += filter.vxlan.flatMap {
-            ["\($0) \(ip) saddr @sources return", "\($0) \(ip) daddr @sources goto to_member"]
+        for isFrame in filter.vxlan {
+            rules.append("\(isFrame) \(ip) saddr @sources return")
+            rules += filter.ingress.networks.map { "\(isFrame) \($0.isInnerDestination) goto to_member" }
         }
         rules.append("\(ip) daddr != \(network) return")
         rules += interfaces.overlaps.map { "oifname \($0.name.asInterface) \(ip) daddr \($0.lan) return" }

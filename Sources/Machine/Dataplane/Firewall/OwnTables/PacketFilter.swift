@@ -393,13 +393,10 @@ extension Ingress {
         return ["udp dport \(port) @th,96,32 & 0xffffff00 == \(UInt64(vni) << 8)"]
     }
 
-    /// The rules that leave VXLAN packets for `Interfaces.flannelSubnets` alone. The inner destination follows the
-    /// inner source.
+    /// The rules that leave VXLAN packets for `Interfaces.flannelSubnets` alone.
     func acceptingFlannelsFrames(_ interfaces: Interfaces) -> [String] {
         interfaces.flannelSubnets.flatMap { subnet in
-            let mask = subnet.family.mask(subnet.prefixLength)
-            let isForSubnet = "@th,368,32 & \(mask.asNumber) == \(subnet.base.asNumber)"
-            return vxlanConditions.map { "\($0) \(IPFamily.innerEtherType) 0x0800 \(isForSubnet) accept" }
+            vxlanConditions.map { "\($0) \(subnet.isInnerDestination) accept" }
         }
     }
 

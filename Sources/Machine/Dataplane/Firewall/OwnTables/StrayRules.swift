@@ -39,11 +39,9 @@ struct StrayRules {
     /// destination begins at byte 24 of the message (RFC 792, RFC 4861 §4.5).
     /// - Parameter block: for IPv6, a /64 or wider.
     private static func isRedirect(for block: AnyIPBlock) -> String {
-        func number(_ address: AnyIPAddress) -> String {
-            "0x" + address.networkBytes.prefix(8).map(\.hexadecimal).joined()
-        }
         let bits = block.family == .v4 ? 32 : 64
-        let isInBlock = "@th,192,\(bits) & \(number(block.family.mask(block.prefixLength))) == \(number(block.base))"
+        let isInBlock =
+            "@th,192,\(bits) & \(block.family.mask(block.prefixLength).leadingNumber) == \(block.base.leadingNumber)"
         // The raw type comes first, because it is the cheapest test that most packets fail. The protocol has to be named
         // by its type too: nft 0.9.8 would save the rule without a bare `meta l4proto`.
         let type = block.family == .v4 ? "5 icmp type redirect" : "137 icmpv6 type nd-redirect"

@@ -133,6 +133,21 @@ extension Integration {
             #expect(try node.droppedWarning() == "")
         }
 
+        @Test func `a host of --allow-from may use either of two cards in its LAN`() async throws {
+            let lab = try Lab(nodes: 1)
+            let (node, host) = (lab.nodes[0], try lab.addHost())
+            try node.setBridgeNetfilter(false)
+            try lab.fabric.ip("link add wifi up master br0 type veth peer name wlan0 netns \(node.namespace)")
+            try node.namespace.ip(
+                "link set wlan0 address \(Node.bridgeMAC) up", "addr add 192.168.50.101/24 dev wlan0 metric 600")
+            try await lab.startCluster { $0.extra = ["--allow-from", "192.168.50.200"] }
+            let pod = try node.addPod()
+            try host.ip(
+                "neigh replace \(node.address) lladdr \(Node.bridgeMAC) dev eth0",
+                "route add \(pod.address) via \(node.address)")
+            try await host.reaches(pod.address)
+        }
+
         @Test(arguments: [false, true])
         func `--allow-from admits a source only on the interface that routes back to it`(isBridged: Bool) async throws {
             let lab = try Lab(nodes: 2)

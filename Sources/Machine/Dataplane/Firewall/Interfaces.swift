@@ -18,6 +18,12 @@ struct Interfaces: Hashable, Sendable {
         var hasContainers = false
     }
 
+    /// Two interfaces in one LAN. A host's packets may arrive on either, because both answer ARP.
+    struct Twins: Hashable, Sendable {
+        var input: String
+        var output: String
+    }
+
     /// The Felt networks on this machine.
     var networks: [AnyIPBlock] = []
     /// The interfaces that lead to other machines, even if they are bridges: the underlay, interfaces with a default
@@ -32,6 +38,8 @@ struct Interfaces: Hashable, Sendable {
     var stackedExits: [Stack] = []
     /// The stacked interfaces without an address whose bridge is no uplink. The machine has no part in that LAN.
     var bareStacks: [Stack] = []
+    /// The exits that share a LAN, in both orders. Read only with --allow-from.
+    var twins: [Twins] = []
     /// The exits without ARP, such as a modem or a VPN. Their routes need no gateway.
     var pointToPointExits: [String] = []
     /// See `BridgedPackets`.
@@ -82,6 +90,16 @@ struct LinkSurvey {
 
     func isUplink(_ link: Link, for runtimes: RuntimeRules) -> Bool {
         link.name == runtimes.underlay || outward.contains(link.index) && !hasAddress(link, in: runtimes.ownSubnet)
+    }
+
+    func twins(among names: [String]) -> [Interfaces.Twins] {
+        let lans = links.filter { names.contains($0.name) && $0.hasARP }.map { link in
+            (name: link.name, blocks: Set(addresses[link.index, default: []].filter { !$0.isHostAddress }.map(\.block)))
+        }
+        return lans.flatMap { input in
+            lans.filter { $0.name != input.name && !$0.blocks.isDisjoint(with: input.blocks) }
+                .map { Interfaces.Twins(input: input.name, output: $0.name) }
+        }
     }
 
     func outwardBridge(below link: Link) -> String? {
@@ -154,6 +172,7 @@ extension Interfaces {
             let stack = Stack(name: link.name, bridge: bridge, hasContainers: ownBridges.contains(bridge))
             if uplinks.contains(bridge) { stackedExits.append(stack) } else { bareStacks.append(stack) }
         }
+        if plan.filter?.allowed.isEmpty == false { twins = survey.twins(among: exits) }
         sideBridges = uplinkBridges.filter { $0 != plan.runtimes.underlay }
         guard family == .v6 else { return }
         // A runtime's bridges and the containers' links have no router behind them.

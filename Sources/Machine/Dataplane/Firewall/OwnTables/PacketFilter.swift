@@ -150,10 +150,11 @@ package struct PacketFilter: Hashable, Sendable {
 
     /// The conditions of which one holds if a packet has come in on the interface that routes back to its source.
     private func routesBack(_ interfaces: Interfaces) -> [String] {
-        [Self.hasRouteBack]
-            + interfaces.stackedExits.map {
-                "iifname \($0.bridge.asInterface) fib saddr oifname \($0.name.asInterface)"
-            }
+        let stacks = interfaces.stackedExits.map { Interfaces.Twins(input: $0.bridge, output: $0.name) }
+        let others = (stacks + interfaces.twins).map {
+            "iifname \($0.input.asInterface) fib saddr oifname \($0.output.asInterface)"
+        }
+        return [Self.hasRouteBack] + others
     }
 
     /// The VXLAN devices whose packets' sources `encapsulated` does not check.

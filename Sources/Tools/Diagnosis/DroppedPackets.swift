@@ -34,7 +34,8 @@ package struct DroppedPackets: Encodable, Sendable {
                         "start feltd with --no-tunnel-filter, which opens this machine's containers and LAN to "
                             + "every host that can reach it"
                     )
-                case .outsiders: ("that hosts outside the cluster sent to containers", allowing)
+                case .outsiders:
+                    ("that hosts outside the cluster, or other networks here, sent to containers", allowing)
                 case .cleartext:
                     ("that would have travelled unencrypted", "start the other machine with --require-encryption, too")
                 case .transit:

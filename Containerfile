@@ -4,6 +4,7 @@
 #   mkdir -p /run/felt /run/flannel
 #   podman run --network host --cap-add NET_ADMIN,NET_RAW --volume felt:/var/lib/felt \
 #       --volume /run/felt:/run/felt --volume /run/flannel:/run/flannel felt
+# That page also shows how such a host loads Felt's rules at a boot.
 # The image's nft reads the host's sets. That of Debian 12 crashes on sets that nft 1.1.3 has made.
 ARG BASE=docker.io/library/debian:trixie-slim
 FROM $BASE AS package
@@ -28,4 +29,4 @@ RUN --mount=type=bind,from=package,source=/files,target=/mnt \
     done
 COPY Packaging/image/common.sh /usr/local/lib/felt-common.sh
 COPY Packaging/image/iptables Packaging/image/felt-* /usr/local/sbin/
-ENTRYPOINT ["/usr/sbin/feltd"]
+ENTRYPOINT ["felt-service", "alone"]

@@ -68,8 +68,14 @@ image: image-deps deb ## the container image, compose.yaml and kube-felt.yaml, i
 # Follows the guide's page for the image on Debian 13 machines with Docker. Encryption needs the test kernel's WireGuard.
 TEST_IMAGE = env FELT_SUITE=trixie Packaging/scripts/test-image.sh \
     $(DEB_OUTPUT)/felt_"$$($(RELEASE)/leasectl --version)"_*.deb .build/image .build/runtimes/bin/docker-compose
-test-image: image machine-deps runtimes
-	for part in create join mistakes resolver host boot; do $(TEST_IMAGE) $$part || exit; done
+FORMER_IMAGE = .build/former/$(lastword $(FORMER))/.build/image
+test-image: image machine-deps runtimes $(FORMER_DEB)
+	for part in create join mistakes resolver host boot podman; do $(TEST_IMAGE) $$part || exit; done
+	$(MAKE) --directory .build/former/$(lastword $(FORMER)) image
+	FELT_FORMER_IMAGE=$(FORMER_IMAGE) $(TEST_IMAGE) upgrade
+	Integration/Containers/unpack-oldest .build/oldest-docker docker
+	Integration/Containers/unpack-debian $(DOCKER_SUITE) .build/new-docker docker
+	for docker in oldest new; do FELT_DOCKER=.build/$$docker-docker $(TEST_IMAGE) boot || exit; done
 	for part in default nat; do Integration/with-wireguard $(TEST_IMAGE) $$part || exit; done
 
 # Follows the guide's page for Kubernetes on three nodes, beside a machine with the package.

@@ -14,8 +14,8 @@ extension Integration {
             "install", "token", "delete flannel", "delete file", "remove", "forget",
         ].map { "kubernetes \($0)" }
         private static let imageLabels = [
-            "install", "create", "join", "use", "setting", "upgrade", "guard", "firewalld", "uninstall",
-            "paste", "backup", "restore",
+            "install", "create", "join", "use", "setting", "upgrade", "firewalld", "uninstall",
+            "paste", "backup", "restore", "remove guard", "podman", "podman network", "podman remove guard",
         ].map { "image \($0)" }
         private static let withoutNode = "lab without "
         /// test-alert.sh runs these, and test-image.sh the last.

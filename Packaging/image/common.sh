@@ -8,6 +8,8 @@ replaced_variable=/etc/felt/replaced-variable
 marker=/run/felt/image
 # In feltd's container: the process ID of felt-supervisor, and a file that asks it to restart feltd.
 supervisor=/run/supervisor.pid restart_request=/run/restart
+# feltd writes the first file. Its copy outlasts a boot.
+subnet_file=/run/felt/subnet.env saved_subnet=$state/subnet.env
 other_feltd="another feltd runs on this host, probably the package's. Uninstall the image,"
 other_feltd+=" or uninstall the package and run \`docker compose restart\`"
 
@@ -30,12 +32,37 @@ variable_digest() { sha256sum <<<"${FELTD_JOIN:-}"; }
 # Fails and says why if feltd would refuse the settings. It changes nothing, and also works while feltd runs.
 check_settings() { feltd up --dry-run --run-dir /tmp "$@" >/dev/null; }
 
-# Like felt-guard.service, but later: other containers start at the same time.
-load_boot_rules() {
-    # Once feltd has run, the kernel has newer rules.
-    if [ ! -s $state/boot.nft ] || [ -e /run/felt/subnet.env ]; then return; fi
-    timeout 6 nft --file $state/boot.nft || echo "nft has not loaded $state/boot.nft" >&2
+# Prints a line once the watch is in place, and one for each event.
+watch_files() { exec inotifywait --monitor --event "$@" 2>&1; }
+
+# Replaces a file with standard input, atomically and durably, unless it has that text already.
+update_file() { # path
+    local text
+    text=$(cat)
+    cmp --silent - "$1" <<<"$text" || { echo "$text" >"$1.new" && sync "$1.new" && mv "$1.new" "$1" && sync "${1%/*}"; }
 }
+
+# Keeps a copy of one of feltd's files, passed through a filter. Only feltd's removal of the file removes the copy: after
+# a boot, the file is missing as well.
+mirror() { # file, copy, filter
+    local event
+    while read -r event; do
+        if [ -s "$1" ]; then
+            "${@:3}" <"$1" | update_file "$2" || echo "Cannot write $2" >&2
+        elif [ "$event" = "${1%/*}/ DELETE ${1##*/}" ]; then
+            rm -f "$2"
+        fi
+    done < <(watch_files moved_to,delete --include "/(${1##*/}|${2##*/})\$" "${1%/*}" "${2%/*}")
+    fail 1 "cannot watch $1"
+}
+
+# Saves the subnet for felt-guard, until the container ends. The subshell keeps the watcher from becoming a child of feltd.
+start_saving_subnet() { (mirror $subnet_file $saved_subnet cat &); }
+
+# Whether felt-guard's plugin listens. It shares the host's network namespace.
+has_guard() { grep -q '/felt-guard\.sock$' /proc/net/unix; }
+no_guard="Docker's plugin felt-guard does not run, so containers are unprotected at a boot;"
+no_guard+=" see \`docker compose logs network\`"
 
 # Replaces this process with feltd, set up as in feltd.service.
 exec_feltd() {

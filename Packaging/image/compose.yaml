@@ -91,7 +91,8 @@ services:
       - /run/felt:/run/felt
       - *docker-socket
 
-  # Creates the Docker network `felt`, again if it is removed, and moves it when the subnet changes.
+  # Creates the Docker network `felt`, again if it is removed, and moves it when the subnet changes. Also installs
+  # the Docker plugin felt-guard, which loads Felt's rules at a boot before Docker starts any container.
   network:
     <<: *service
     entrypoint: [felt-service, network]

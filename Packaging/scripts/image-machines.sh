@@ -59,12 +59,36 @@ with contextlib.suppress(BlockingIOError):
 is_capturing() { switch grep -E "^\S+ +\S+ +\S+ +0003 " /proc/net/packet; }
 capture_shows() { grep -qaE "$1" "$work/capture"; } # regular expression
 
+# Counts the packets for these addresses that a machine hands to its router, the switch, in cleartext.
+count_cleartext() { # IPv4 address, [IPv6 address]
+    switch sysctl -qew net.bridge.bridge-nf-call-iptables=0 net.bridge.bridge-nf-call-ip6tables=0
+    switch nft --file - <<RULES
+table inet router {
+    counter cleartext4 {}
+    counter cleartext6 {}
+    chain arriving {
+        type filter hook prerouting priority -300
+        ip daddr $1 meta pkttype host counter name cleartext4
+        ${2:+ip6 daddr $2 meta pkttype host counter name cleartext6}
+    }
+}
+RULES
+}
+# Prints the count since the last call.
+cleartext() { switch nft reset counter inet router "cleartext$1" | awk '$1 == "packets" { print $2 }'; } # 4 or 6
+
+# Makes the switch a machine's router for IPv6 too, until the machine's next boot.
+connect_ipv6() { # machine
+    switch ip address replace fd60::254/64 dev switch nodad
+    on "$1" "ip address replace fd60::$1/64 dev eth0 nodad; ip route replace default via fd60::254"
+}
+
 # The disks are overlays, because the test kernel has no room for copies. A runtime's own overlays cannot lie on another.
 make_disk() { # machine
     local disk=$disks/$1 runtime
     mkdir -p "$work/$1" "$disk"/{upper,work}
     attach -t overlay -o "lowerdir=$image,upperdir=$disk/upper,workdir=$disk/work" disk "$work/$1"
-    for runtime in docker containerd; do
+    for runtime in docker containerd containers; do
         mkdir -p "$disk/$runtime" "$work/$1/var/lib/$runtime"
         attach --bind "$disk/$runtime" "$work/$1/var/lib/$runtime"
     done

@@ -9,9 +9,12 @@
 #                 mistakes: joins by one variable, and recovers from wrong tokens, a prune, a lost volume and the package
 #                 resolver: boots before DHCP has written resolv.conf, while its hub moves
 #                 host:   needs the host's kernel settings changed, and runs beside firewalld
-#                 boot:   counts the packets that pass at a boot before Felt's rules are loaded
+#                 boot:   passes no cleartext and no stranger at a boot, however late Felt's container starts
+#                 upgrade: the same with VXLAN, after an upgrade from the image in the folder FELT_FORMER_IMAGE
+#                 podman: the same on a host with podman
 #                 default: creates a cluster without a setting, which must encrypt. The kernel must have WireGuard
 #                 nat:    joins from behind NAT, and requires encryption. The kernel must have WireGuard
+# FELT_DOCKER names a folder in which another version of Docker is unpacked, for the machine with the image.
 # Needs what machines.sh needs.
 # shellcheck disable=SC2016  # The machines expand these.
 set -euo pipefail
@@ -24,13 +27,28 @@ page=$(readlink -f "$(dirname "$0")/../../Documentation/guide/container-image.md
 
 # MARK: The machines. 1 has the image, and 2 the package.
 
-show_logs() { on 1 'cd /srv/felt; timeout 20 docker compose logs --tail 15'; }
+# The container runtime of machine 1.
+engine=docker
+
+show_logs() {
+    on 1 'journalctl --boot --unit docker --unit felt-podman-guard --lines 15'
+    if [ $engine = docker ]; then nas 'timeout 20 docker compose logs --tail 15'; else on 1 'podman logs --tail 15 felt'; fi
+}
 
 for machine in 1 2; do make_disk $machine; done
 install -D "$compose" "$work/1/usr/local/lib/docker/cli-plugins/docker-compose"
-install -D -m 644 "$files/compose.yaml" "$work/1/srv/felt/compose.yaml"
-touch "$work/1/srv/felt/felt-image.tar"
-attach --bind -o ro "$files/felt-image.tar" "$work/1/srv/felt/felt-image.tar"
+if [ -n "${FELT_DOCKER:-}" ]; then
+    cp -a "$FELT_DOCKER"/root/usr/{bin,sbin} "$work/1/usr"
+    # Docker 20.10 needs this library.
+    cp /usr/lib/*/libdevmapper.so.1.* "$work/1/usr/lib"
+fi
+mkdir -p "$work/1/srv"/{felt,current,former}
+attach --bind -o ro "$files" "$work/1/srv/current"
+[ -z "${FELT_FORMER_IMAGE:-}" ] || attach --bind -o ro "$FELT_FORMER_IMAGE" "$work/1/srv/former"
+
+# Puts the `current` or the `former` image, and its compose.yaml, into the page's folder.
+provide() { cp "$work/1/srv/$1/compose.yaml" "$work/1/srv/felt/" && ln -sf "../$1/felt-image.tar" "$work/1/srv/felt/"; }
+provide current
 
 nas() { on 1 "cd /srv/felt; $1"; }
 leasectl() { nas "docker exec felt leasectl $*"; }
@@ -92,23 +110,6 @@ expect_working() {
     step "$*"
 }
 
-# Counts the packets for web2 that machine 1 hands to its router in cleartext.
-count_cleartext() {
-    switch sysctl -qew net.bridge.bridge-nf-call-iptables=0
-    switch nft --file - <<RULES
-table ip router {
-    counter cleartext {}
-    chain arriving {
-        type filter hook prerouting priority -300
-        ip daddr $(address_of 2 web2) meta pkttype host counter name cleartext
-    }
-}
-RULES
-}
-# Prints the count since the last call.
-cleartext() { switch nft reset counter ip router cleartext | awk '$1 == "packets" { print $2 }'; }
-has_leaked() { (($(cleartext) > 0)); }
-
 # MARK: Steps that several parts take
 
 kernel_state() {
@@ -155,8 +156,8 @@ uninstall() {
     sleep 2
     follow uninstall
     kernel_state | diff "$work/before" -
-    on 1 'test -z "$(docker ps --all --quiet)$(docker volume ls --quiet)"'
-    step "uninstalling leaves no interface, route, rule, container or volume"
+    on 1 'test -z "$(docker ps --all --quiet)$(docker volume ls --quiet)$(docker plugin ls --quiet)"'
+    step "uninstalling leaves no interface, route, rule, container, volume or plugin"
 }
 
 # MARK: Creating a cluster
@@ -367,7 +368,7 @@ has_network() { on 1 'docker network inspect felt'; }
 expect_uninstalled() {
     follow uninstall
     kernel_state | diff "$work/before" -
-    on 1 'test -z "$(docker ps --all --quiet)$(docker volume ls --quiet)$(ls /run/felt)"'
+    on 1 'test -z "$(docker ps --all --quiet)$(docker volume ls --quiet)$(docker plugin ls --quiet)$(ls /run/felt)"'
 }
 
 # Leaves the token of the package's cluster in `foreign`.
@@ -543,60 +544,246 @@ part_host() {
     uninstall
 }
 
-# MARK: The gap at a boot
+# MARK: Boots
 
-# Boots, and counts the pings that have passed. Each sender sends one every 10 ms.
-count_boot() { # title
-    local strangers members
-    strangers=$(answers_to_stranger) members=$(answers_to_member)
-    cleartext >/dev/null
+# Prints a container's two addresses.
+addresses_of() { # machine, container
+    local program=docker
+    [ "$1" = 2 ] || program=$engine
+    on "$1" "$program inspect --format '{{with .NetworkSettings.Networks.felt}}{{.IPAddress}} {{.GlobalIPv6Address}}{{end}}' $2" |
+        grep ' fd'
+}
+in_web1() { on 1 "$engine exec web1 busybox $1"; }
+reaches() { # container, its machine
+    local address addresses
+    addresses=$(addresses_of "$2" "$1") || return
+    for address in $addresses; do in_web1 "ping -c 1 -W 2 $address" || return; done
+}
+
+# Docker sets no forwarding policy if the host forwards already.
+make_router() { on 1 'printf "net.ipv4.ip_forward=1\nnet.ipv6.conf.all.forwarding=1\n" >/etc/sysctl.d/router.conf'; }
+
+# Starts web1, and a neighbour with a published port.
+start_containers() {
+    local container
+    for container in web1 'published --publish 8080:80'; do
+        quietly on 1 "$engine run --detach --network felt --restart always --stop-timeout 0 --cap-add NET_RAW \
+            --name $container busybox /bin/busybox httpd -f -h /etc"
+    done
+    until_true reaches web2 2
+    read -ra far < <(addresses_of 2 web2)
+    count_cleartext "${far[@]}"
+}
+
+# Prints the pings that web1 has received over IPv4 and IPv6. An answer would not show a packet that only gets in.
+received_pings() {
+    in_web1 'cat /proc/net/snmp /proc/net/snmp6' | awk '$1 == "Icmp6InEchos" || $1 == "Icmp:" && column { print $(column ? column : 2) }
+        { column = 0; for (field = 1; field <= NF; field++) if ($field == "InEchos") column = field }' | xargs
+}
+
+# Pings web2 from web1, and web1 from the stranger. Prints which pings have passed.
+leaks() {
+    local near before after family index=0
+    connect_ipv6 1
+    read -ra near < <(addresses_of 1 web1)
+    switch ip route replace "${near[1]}" via fd60::1
+    read -ra before < <(received_pings)
+    for family in 4 6; do
+        cleartext $family >/dev/null
+        in_web1 "ping -c 3 -i 0.3 -W 1 ${far[index]}" >/dev/null 2>&1 || true
+        (($(cleartext $family) == 0)) || echo cleartext$family
+        switch ping -c 3 -i 0.3 -W 1 "${near[index]}" >/dev/null || true
+        read -ra after < <(received_pings)
+        [ "${after[index]}" = "${before[index]}" ] || echo stranger$family
+        index=$((index + 1))
+    done | xargs
+}
+
+expect_guarded() {
+    local found
+    until_true reaches published 1
+    found=$(leaks)
+    [ -z "$found" ] || fail "$*: these pings have passed: $found"
+    until_true in_web1 'ping -c 1 -W 2 192.168.60.254'
+    until_true switch curl -sSf -m 5 --noproxy '*' http://192.168.60.1:8080/hostname
+    step "$*: no cleartext and no stranger pass; a neighbour, the LAN and a published port work"
+}
+
+# The control. Docker 28 keeps strangers out by itself.
+expect_unguarded() {
+    local found expected='cleartext4 stranger4 cleartext6 stranger6'
+    [ $engine = podman ] || (($(on 1 'docker version --format "{{.Server.Version}}"' | cut -d. -f1) < 28)) ||
+        expected='cleartext4*cleartext6*'
+    until_true reaches published 1
+    found=$(leaks)
+    # shellcheck disable=SC2053  # It is a pattern.
+    [[ $found == $expected ]] || fail "$*: only these pings have passed: $found"
+    step "$*: these pings pass: $found"
+}
+
+# Felt's container stays stopped, as if it took very long to start.
+boot_without_feltd() { # [offline]
+    quietly on 1 "$engine stop felt"
+    restart_machine "$@"
+}
+
+start_feltd() {
+    quietly on 1 "$engine start felt"
+    until_true reaches web2 2
+}
+
+guard() { on 1 'docker plugin ls --format "{{.Name}}"'; }
+is_healthy() { on 1 'docker exec felt felt-health'; }
+
+# Boots while a container, a member without access and the stranger each send a ping every 10 ms.
+count_boot() {
+    local members
+    members=$(answers_to_member)
+    cleartext 4 >/dev/null
     restart_machine
-    until_true fetches 2 web1
-    until_true fetches 1 web2
-    passed=("$(cleartext)" $(($(answers_to_member) - members)) $(($(answers_to_stranger) - strangers)))
-    step "$1: ${passed[0]} pings left in cleartext, ${passed[1]} broke an allow rule, ${passed[2]} came from a stranger"
+    expect_working "the machine boots under traffic"
+    [ "$(cleartext 4)" = 0 ] || fail "pings have left in cleartext"
+    [ "$(answers_to_member)" = "$members" ] || fail "pings have broken an allow rule"
 }
 answers_to_member() { on 2 'docker logs forbidden' | grep -c 'bytes from' || true; }
 
-part_boot() {
+join_with_ipv6() { # backend
     boot 1
     boot 2
+    make_router
+    on 1 'systemctl restart systemd-sysctl; echo FELTD_IPV6=true >/srv/felt/.env'
     install_image
-    start_package --backend auto
+    start_package --backend "$1" --ipv6
     follow join "TOKEN=$(on 2 'leasectl token')"
-    serve 1 web1
-    start_stranger
-    expect_working "the image has joined a cluster"
+    start_containers
+    step "the image has joined a cluster, on $(on 1 'dockerd --version')"
+}
+
+part_boot() {
+    join_with_ipv6 auto
+    boot_without_feltd
+    expect_guarded "a boot without feltd"
+    on 1 'iptables --list-rules FORWARD | grep -qx -- "-P FORWARD ACCEPT"; systemctl restart docker'
+    expect_guarded "a restart of Docker without feltd"
+    start_feltd
+
+    # The rules for a boot must not replace those that feltd has left.
+    on 1 'docker stop felt >/dev/null; systemctl restart docker'
+    until_true reaches web2 2
+    start_feltd
+    quietly on 1 'docker restart felt'
+    expect_guarded "restarts of Docker and of Felt's container"
+
+    boot_without_feltd offline
+    quietly on 1 'docker start felt'
+    until_true nas 'docker exec felt leasectl status 2>&1 | grep "waits for the network"'
+    until_true reaches published 1
+    quietly on 1 'docker stop felt'
+    connect 1
+    expect_guarded "a boot whose network comes late"
+    start_feltd
+
+    until_true is_healthy
+    quietly on 1 "docker plugin disable $(guard)"
+    refuses 1 'docker exec felt felt-health >/dev/null'
+    grep -q 'felt-guard does not run' "$work/refused"
+    boot_without_feltd
+    expect_unguarded "a boot without the plugin"
+    start_feltd
+    until_true is_healthy
+
     quietly on 2 'leasectl access enable
         printf "allow shop2 shop1 tcp/80\nallow shop1 shop2 any\n" | leasectl access apply - --wait'
-    run 1 talker "ping -q -i 0.01 $(address_of 2 web2)"
+    start_stranger
+    run 1 talker "ping -q -i 0.01 ${far[0]}"
     run 2 forbidden "ping -i 0.01 $(address_of 1 web1)"
-    count_cleartext
+    for _ in 1 2; do count_boot; done
+    uninstall
+}
 
-    for _ in 1 2 3; do
-        count_boot "Docker's policy is DROP"
-        [ "${passed[*]:1}" = "0 0" ] || fail "Docker's policy has not kept them out"
-    done
-    # Docker sets no policy if the host forwards already.
-    on 1 'echo net.ipv4.ip_forward=1 >/etc/sysctl.d/router.conf'
-    for _ in 1 2 3; do count_boot "Docker's policy is ACCEPT"; done
-    on 1 'iptables --list-rules FORWARD | grep -qx -- "-P FORWARD ACCEPT"'
+part_upgrade() {
+    local network previous
+    provide former
+    join_with_ipv6 vxlan
+    network=$(on 1 'docker network ls --quiet --filter name=felt')
+    provide current
+    follow upgrade
+    until_true is_healthy
+    until_true guard_is_not ''
+    [ "$(on 1 'docker network ls --quiet --filter name=felt')" = "$network" ] || fail "the network was replaced"
+    boot_without_feltd
+    expect_guarded "a boot without feltd after the upgrade"
+    start_feltd
 
-    # The control: without Felt's container, the packets do pass.
-    on 1 'docker stop felt >/dev/null'
-    restart_machine
-    cleartext >/dev/null
+    previous=$(address_of 1 web1)
+    quietly leasectl move --force --wait
+    until_true has_left "$previous"
+    until_true reaches published 1
+    boot_without_feltd
+    expect_guarded "a boot without feltd after a move to another subnet"
+
+    # The owner's choice wins as soon as feltd runs.
+    quietly nas 'FELTD_NO_TUNNEL_FILTER=true FELTD_NO_NAMES=true docker compose up -d'
+    until_true reaches web2 2
     until_true stranger_reaches
-    until_true has_leaked
-    step "without Felt's rules, cleartext leaves and the stranger gets in"
-    on 1 'docker start felt >/dev/null'
-    until_true fails stranger_reaches
+    step "feltd removes those rules even if it has none of its own"
 
-    follow guard
-    for _ in 1 2 3; do
-        count_boot "the host loads the rules"
-        [ "${passed[*]}" = "0 0 0" ] || fail "the page's drop-in has not closed the gap"
-    done
+    previous=$(guard)
+    quietly nas 'docker commit --change "LABEL later=yes" $(docker create --name later localhost/felt) localhost/felt
+        docker rm later; docker compose up -d'
+    until_true guard_is_not "$previous"
+    step "another image replaces the plugin"
+
+    follow backup
+    quietly nas 'docker compose down --volumes'
+    restart_machine
+    until_true reaches published 1
+    follow restore
+    until_true is_healthy
+    until_true reaches web2 2
+    step "Docker starts although the plugin's volume is gone, and the plugin returns with a backup"
+
+    provide former
+    follow upgrade
+    restart_machine
+    until_true reaches web2 2
+    step "the last release runs beside the plugin"
+    follow 'remove guard'
+    uninstall
+}
+# Whether there is exactly one plugin, and it has another name.
+guard_is_not() { [ "$(guard | wc -l)" = 1 ] && [ "$(guard)" != "$1" ]; }
+
+part_podman() {
+    engine=podman
+    boot 1
+    boot 2
+    make_router
+    # A machine under systemd-nspawn may lack cgroup controllers, and cannot raise its limits.
+    on 1 'cat >/etc/containers/containers.conf' <<END
+[containers]
+pids_limit = 0
+default_ulimits = ["nofile=1024:1024", "nproc=1024:1024"]
+END
+    start_docker 2
+    start_package --backend vxlan --ipv6
+    quietly on 1 'tar -C /usr -c bin/busybox | podman import - busybox'
+    follow podman "export FELTD_IPV6=true FELTD_JOIN=$(on 2 'leasectl token')"
+    until_true on 1 'grep IPV6 /run/flannel/subnet.env'
+    follow 'podman network'
+    start_containers
+    restart_machine
+    until_true reaches web2 2
+    step "the image has joined a cluster and boots, on $(on 1 'podman --version')"
+
+    quietly on 1 'podman update --restart no felt'
+    boot_without_feltd
+    expect_guarded "a boot without feltd"
+    start_feltd
+
+    follow 'podman remove guard'
+    boot_without_feltd
+    expect_unguarded "a boot without the unit"
 }
 
 # MARK: The default
@@ -639,12 +826,12 @@ part_nat() {
     on 1 'sysctl -qw net.ipv4.conf.all.rp_filter=0 net.ipv4.conf.default.rp_filter=1'
     install_image
     start_package --backend auto
-    count_cleartext
+    count_cleartext "$(address_of 2 web2)"
     follow join "TOKEN=$(on 2 'leasectl token')"
     serve 1 web1
     start_stranger
     expect_working "auto connects the containers through NAT"
-    [ "$(cleartext)" = 0 ] || fail "the router has seen cleartext"
+    [ "$(cleartext 4)" = 0 ] || fail "the router has seen cleartext"
     on 1 'test "$(sysctl -n net/ipv4/conf/flannel.1/rp_filter)" = 2'
 
     quietly nas 'echo FELTD_REQUIRE_ENCRYPTION=true >>.env; docker compose up -d'
@@ -652,11 +839,7 @@ part_nat() {
     run 1 talker "ping -q -i 0.01 $(address_of 2 web2)"
     restart_machine
     expect_working "it boots"
-    step "$(cleartext) pings left in cleartext during that boot"
-    follow guard
-    restart_machine
-    expect_working "it boots with the page's drop-in"
-    [ "$(cleartext)" = 0 ] || fail "the router has seen cleartext"
+    [ "$(cleartext 4)" = 0 ] || fail "the router has seen cleartext"
     uninstall
 }
 

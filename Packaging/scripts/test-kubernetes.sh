@@ -2,7 +2,7 @@
 # Follows Documentation/guide/kubernetes.md on Debian machines. 1 is a node with the control plane, and 2 and 3 are further
 # nodes. 4 has the package and Docker.
 #
-# Usage: test-kubernetes.sh PACKAGE IMAGE_FOLDER PROGRAMS new|flannel|unanswered
+# Usage: test-kubernetes.sh PACKAGE IMAGE_FOLDER PROGRAMS new|boot|flannel|unanswered
 #   IMAGE_FOLDER  what image.sh has written
 #   PROGRAMS      a folder with etcd and the programs of Kubernetes
 # Needs what machines.sh needs, and the CNI plugins in /usr/lib/cni.
@@ -209,6 +209,68 @@ test_new() {
     until_true on 4 'leasectl members -o jsonl | grep shop1 | grep departed'
     until_true fetches 3 db.felt.internal
     step "removing Felt from a node frees its subnet, and leaves no interface, route, rule, process or file"
+}
+
+# MARK: A boot
+
+# Prints the subnet's first addresses for pods, of both families.
+first_addresses() { # machine
+    on "$1" 'sed -n "s|^FLANNEL.*_SUBNET=\(.*\)1/.*|\12 \13|p" /run/felt/subnet.env' | xargs
+}
+talker_reaches() { kubectl logs --since 5s talker | grep "bytes from $1"; }
+# Whether the node's pods have failed to start, or have started.
+has_settled() {
+    kubectl get events | grep 'sandbox.*/run/felt/subnet.env: no such file' || on 2 'ip link show master cni0 | grep .'
+}
+
+test_boot() {
+    local far near address gateway
+    start_node 2
+    until_true kubectl get node shop2
+    follow install NODES=192.168.60.1
+    configure '"FELTD_IPV6": "true"'
+    quietly kubectl -n kube-system rollout restart daemonset/felt
+    quietly admin 'kubectl -n kube-system rollout status daemonset/felt --timeout=5m'
+    for machine in 1 2; do until_true on $machine 'grep fd /etc/cni/net.d/10-felt.conflist'; done
+    for machine in 1 2; do start_pod $machine; done
+    expect_connected 1 2
+    read -ra far < <(in_pod 1 'ip -o address show dev eth0 scope global' | grep -oP 'inet6? \K[^/]+' | xargs)
+    read -ra near < <(first_addresses 2)
+    quietly kubectl run talker --image pause:1 --overrides "'"'{"spec": {"nodeName": "shop2"}}'"'" --command -- \
+        /bin/busybox sh -c "'ping -i 0.2 ${far[0]} & ping -i 0.2 ${far[1]}'"
+    for address in "${far[@]}"; do until_true talker_reaches "$address"; done
+    count_cleartext "${far[@]}"
+    step "pods reach each other over IPv4 and IPv6"
+
+    # A folder in place of this file keeps only Felt's pod from starting.
+    power_off 2
+    start_node 2 'mkdir /run/xtables.lock; sysctl -qw net.ipv6.conf.all.forwarding=1'
+    connect_ipv6 2
+    until_true has_settled
+    for address in "${near[@]}"; do
+        if [[ $address == *:* ]]; then gateway=fd60::2; else gateway=192.168.60.2; fi
+        switch ip route replace "$address" via $gateway
+        fails switch ping -c 3 -W 1 "$address" >/dev/null || echo "a stranger has reached $address"
+    done >"$work/leaks"
+    for family in 4 6; do
+        [ "$(cleartext $family)" = 0 ] || echo "IPv$family has left in cleartext"
+    done >>"$work/leaks"
+    [ ! -s "$work/leaks" ] || fail "$(<"$work/leaks")"
+    step "while Felt's pod is late at a boot, pods wait: no cleartext and no stranger pass"
+
+    on 2 'rmdir /run/xtables.lock'
+    until_true on 2 'test -s /run/felt/subnet.env'
+    expect_connected 1 2
+    for address in "${far[@]}"; do until_true talker_reaches "$address"; done
+    [ "$(cleartext 4) $(cleartext 6)" = "0 0" ] || fail "the pods have started before Felt's routes"
+    step "they start once feltd runs"
+
+    on 2 'rm /etc/cni/net.d/10-felt.conflist'
+    until_true on 2 'test -s /etc/cni/net.d/10-felt.conflist'
+    quietly kubectl -n kube-system delete daemonset felt --cascade=foreground
+    quietly kubectl delete pod web2-0
+    until_true fetches_by_address 1 2
+    step "a deleted CNI file returns, and until the next boot, new pods do not need Felt's pod"
 }
 
 # MARK: A cluster with flannel

@@ -538,9 +538,17 @@ part_host() {
     restart_machine
     until_true fetches 1 web1
     fails fetches 2 web1 || fail "firewalld has closed nothing"
-    on 1 '. /run/flannel/subnet.env; firewall-cmd --quiet --permanent --zone=trusted --add-source=$FLANNEL_IPV6_NETWORK'
-    follow firewalld
+    for _ in 1 2; do follow firewalld; done
     expect_working "firewalld passes Felt's packets after the page's commands"
+    local gateways gateway
+    on 1 'systemd-run --quiet busybox httpd -f -p 81 -h /etc'
+    until_true on 2 'docker exec web2 busybox ping -6 -c 1 -W 2 web1.felt.internal'
+    read -ra gateways < <(on 1 '. /run/flannel/subnet.env; echo "${FLANNEL_SUBNET%/*} [${FLANNEL_IPV6_SUBNET%/*}]"')
+    for gateway in "${gateways[@]}"; do
+        until_true on 1 "docker exec web1 busybox timeout 5 busybox wget -qO- 'http://$gateway:81/hostname'"
+        refuses 2 "docker exec web2 busybox timeout 5 busybox wget -qO- 'http://$gateway:81/hostname'"
+    done
+    step "only the machine's own containers reach a port that firewalld keeps closed"
     uninstall
 }
 

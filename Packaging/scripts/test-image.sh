@@ -556,10 +556,9 @@ part_host() {
 
 # Prints a container's two addresses.
 addresses_of() { # machine, container
-    local program=docker
+    local program=docker format='{{with .NetworkSettings.Networks.felt}}{{.IPAddress}} {{.GlobalIPv6Address}}{{end}}'
     [ "$1" = 2 ] || program=$engine
-    on "$1" "$program inspect --format '{{with .NetworkSettings.Networks.felt}}{{.IPAddress}} {{.GlobalIPv6Address}}{{end}}' $2" |
-        grep ' fd'
+    on "$1" "$program inspect --format '$format' $2" | grep ' fd'
 }
 in_web1() { on 1 "$engine exec web1 busybox $1"; }
 reaches() { # container, its machine
@@ -585,8 +584,10 @@ start_containers() {
 
 # Prints the pings that web1 has received over IPv4 and IPv6. An answer would not show a packet that only gets in.
 received_pings() {
-    in_web1 'cat /proc/net/snmp /proc/net/snmp6' | awk '$1 == "Icmp6InEchos" || $1 == "Icmp:" && column { print $(column ? column : 2) }
-        { column = 0; for (field = 1; field <= NF; field++) if ($field == "InEchos") column = field }' | xargs
+    in_web1 'cat /proc/net/snmp /proc/net/snmp6' | awk '
+        $1 == "Icmp:" && column { print $column }
+        $1 == "Icmp:" { for (field = 1; field <= NF; field++) if ($field == "InEchos") column = field }
+        $1 == "Icmp6InEchos" { print $2 }' | xargs
 }
 
 # Pings web2 from web1, and web1 from the stranger. Prints which pings have passed.

@@ -22,6 +22,7 @@ kubectl() { admin "kubectl --request-timeout=60s $*"; }
 follow() { quietly admin "${2:-}"$'\n'"$(block "$page" "kubernetes $1")"; } # label, [variables]
 show_logs() {
     kubectl get pods --all-namespaces -o wide
+    kubectl get events --all-namespaces --field-selector type=Warning
     kubectl -n kube-system logs -l app --all-containers --prefix --tail 15
     on 1 'journalctl -u kubernetes -n 20'
 }
@@ -320,6 +321,8 @@ test_flannel() {
     step "until the first reboot, the pods stay connected, and Felt's log leads to the page"
 
     for machine in 2 1; do reboot_node $machine; done
+    # The kubelet delays a container that has crashed before the reboot.
+    for machine in 2 1; do until_true on $machine 'test -s /run/felt/subnet.env'; done
     expect_connected 1 2
     for machine in 1 2; do
         until_true fetches $machine 10.96.0.80

@@ -14,7 +14,7 @@ from differences import Case, drops_queries, expect
 from flows import PEERS, Flow, Kind
 
 DROPS, NO_NAMES, SKIPS_RULE = "forward-drop", "names-not-diverted", "rule-skipped"
-REFUSES = "connections-refused"
+REFUSES, DROPS_OTHER_NETWORK = "connections-refused", "other-network-dropped"
 
 
 @dataclass
@@ -100,6 +100,9 @@ def expect_alarms(cases: list[Case], results: dict[Flow, str]) -> Alarms:
             alarms.required.add(DROPS)
         elif not is_open(incoming, results):
             alarms.tolerated.add(DROPS)
+    # This warning ends a minute after the last such flow.
+    if any(case.flow.kind is Kind.OTHER_NETWORK for case in cases):
+        alarms.tolerated.add(DROPS_OTHER_NETWORK)
     if drops_queries(ipv4[0].setup, ipv4[0].firewalls):
         alarms.required.add(NO_NAMES)
     if any(case.firewall.incomplete_rules for case in cases):

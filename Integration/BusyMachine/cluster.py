@@ -132,7 +132,7 @@ class Cluster:
         if setup.attachment == "cni":
             flags += ["--cni-conf", str(self.cni_file)]
         for family in setup.container_families if setup.allow_from else ():
-            flags += ["--allow-from", a.spell(a.VPN, family)]
+            flags += ["--allow-from", a.spell(a.VPN, family), "--allow-from", a.spell(a.DOCKER_SUBNET, family)]
         self.peer = Member(shell, setup, programs, "peer", founder)
         self.machine = Member(shell, setup, programs, "machine", flags)
         self.peers = [self.peer]

@@ -187,6 +187,12 @@ DIFFERENCES = [
         "Is dropped.",
         lambda _: STOPPED,
     ),
+    Difference(
+        [Kind.OTHER_NETWORK],
+        "from a VM or another network of this machine to another machine's container",
+        "Is dropped.",
+        lambda _: STOPPED,
+    ),
 ]
 NAMES = "look-ups of Felt's names on the machine and in its containers: Felt answers them."
 

@@ -24,6 +24,8 @@ class Kind(Enum):
     # From a container to a VM, or to a container on another network of the machine.
     SIDEWAYS = auto()
     DEVICE = auto()
+    # From a VM, or from a container on another network of the machine, to the peer's container. Without --allow-from.
+    OTHER_NETWORK = auto()
     # From a host outside the cluster to a container's own address, with and without --allow-from.
     ADMITTED = auto()
     OUTSIDER = auto()
@@ -135,11 +137,16 @@ def list_flows(setup: Setup) -> list[Flow]:
         add(Kind.ADMITTED, [(laptop, remote)], (4,))
     if setup.uplink == "eth0":
         add(Kind.SIDEWAYS, [(web, vm1)], containers)
+        add(Kind.OTHER_NETWORK, [(vm1, remote)], containers)
     else:
         add(Kind.UNRELATED, [(pod1, visitor), (visitor, pod2)], both)
     if setup.docker:
         add(Kind.UNRELATED, [(other, internet), (other, printer), (visitor, other)], containers)
         add(Kind.SIDEWAYS, [(web, other)], containers)
+        if not setup.allow_from:
+            add(Kind.OTHER_NETWORK, [(other, remote)], containers)
+        elif setup.ip_masq:
+            add(Kind.ADMITTED, [(other, remote)], (4,))
     if setup.attachment == setup.docker:
         internal = Host("the internal container", "internal", a.INTERNAL_CONTAINER, a.INTERNAL_BRIDGE)
         add(Kind.INTERNAL, [(remote, internal), (internal, remote)], containers)

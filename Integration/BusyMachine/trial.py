@@ -13,7 +13,7 @@ from typing import TypeVar
 import addresses as a
 import premises
 import runtimes
-from alarms import DROPS, NO_NAMES, REFUSES, expect_alarms, is_barred, is_watched
+from alarms import DROPS, DROPS_OTHER_NETWORK, NO_NAMES, REFUSES, expect_alarms, is_barred, is_watched
 from calls import STOPPED, call_nobody, keep_listening, try_flows
 from cluster import Cluster, wait_for
 from differences import Case, Results, expect, expect_lookup, passes_without_felt
@@ -194,7 +194,7 @@ class Trial:
         """Neither doctor's packets nor those for an address that nobody holds may make a healthy machine look ill.
         No other call is made meanwhile, since one that passes would end a doubt."""
         alarms, machine = expect_alarms(cases, results), self.cluster.machine
-        if alarms.are_in_doubt or self.alarms:
+        if alarms.are_in_doubt or self.alarms - {DROPS_OTHER_NETWORK}:
             return []
         self.shell.note("Twice: call an address that nobody holds, and run doctor. Then ask `status --all --strict`.")
         for pause in (REPEAT_SECONDS, SETTLING_SECONDS):
@@ -206,7 +206,10 @@ class Trial:
         codes, exit_status = self.cluster.peer.fleet_status("--strict")
         # These backends send such calls by the default route, where the owner's rules may really drop them.
         may_refuse = self.setup.backend in ("host-gw", "direct-routing") and self.setup.full_vpn
-        if exit_status == 0 or ((may_refuse or is_barred("web", results)) and codes == {REFUSES}):
+        tolerated = alarms.tolerated & {DROPS_OTHER_NETWORK}
+        if may_refuse or is_barred("web", results):
+            tolerated.add(REFUSES)
+        if exit_status == 0 or (codes and codes <= tolerated):
             return []
         seen = f"exit status {exit_status}, problems: {', '.join(sorted(codes)) or 'none'}"
         return [Failure("leasectl status --all --strict", NOT_COMPARED, seen, NOT_COMPARED, "the machine is healthy.")]

@@ -10,12 +10,11 @@ from random import Random
 
 from feltlab import wire
 from feltlab.wire import ACK, ETHERTYPES, FIN, ICMP, ICMPV6, RST, SYN, TCP, UDP, VXLAN_PORT, Address, Packet
-from lab import ADDRESSES, CLASSES, NEIGHBOUR_MAC, OWN_MAC
-from setups import CONTAINERS, SECOND
+from lab import ADDRESSES, CLASSES, MACVLAN_MAC, NEIGHBOUR_MAC, OWN_MAC
+from setups import CONTAINERS, SECOND, UPLINK
 from taps import LIKE_WIREGUARD, OTHER_PROTOCOLS, Sight, Taps, tracking
 
 NETWORKS = [ip_network("10.244.0.0/16"), ip_network("fd00::/48")]
-SUBNETS = [ip_network("10.244.1.0/24"), ip_network("fd00:0:0:1::/64")]
 PEERS = ["peer's container", "third's container"]
 OWN = ["container", "container", "routed", "gateway", "subnet's ends"]
 # For each place where packets enter: its share of the flows, and its usual sources and destinations.
@@ -25,13 +24,23 @@ ENTRIES = {
     "wireguard": (6, ["peer's container"], OWN),
     "container": (5, ["container"], [*PEERS, "outside", "gateway"]),
     "machine": (3, ["machine", "gateway", "subnet's ends"], [*PEERS, "container", "peer", "outside"]),
-    "foreign": (2, ["foreign"], [*PEERS, "container", "outside"]),
+    "foreign": (3, ["foreign", "foreign", "connected"], [*PEERS, "container", "outside"]),
     "routed": (2, ["routed"], [*PEERS, "outside"]),
     "lan": (1, ["second LAN"], [*PEERS, "container", "outside"]),
     "vm": (1, ["stranger", *PEERS], [*PEERS, "container"]),
     "wan": (4, ["outside", "container", *PEERS], [*OWN, *PEERS]),
     "guest": (2, ["outside", *PEERS], [*OWN, *PEERS]),
 }
+# Every fifth flow is one of these, which would else be rare: its place, and its source and destination.
+RARE = [
+    ("foreign", "foreign", "peer"),
+    ("foreign", "container", "peer's container"),
+    ("container", "trial", "peer's container"),
+    ("uplink", "foreign", "container"),
+    ("uplink", "foreign", "machine"),
+    ("lan", "stranger", "container"),
+    ("lan", "stranger", "machine"),
+]
 # Those of the allow rules, a published one, DNS and dnsmasq, VXLAN, gossip and WireGuard, and Felt's tests.
 PORTS = [80, 80, 443, 5000, 5000, 22, 8080, 53, 8453, VXLAN_PORT, 8473, 8474, 33434, 33434]
 NAMES = ["felt.internal", "db.n2.felt.internal", "WEB.Felt.Internal", "felt.internal.example", "example.org"]
@@ -61,7 +70,8 @@ class Flow:
         self.icmp = ICMP if self.version == 4 else ICMPV6
         self.is_masqueraded = False
         self.has_passed = False
-        self.has_intruder = False
+        rare = [each for each in RARE if each[0] in taps.links]
+        self.rare = rare[number // 5 % len(rare)] if number % 5 == 0 else None
         # Whether the first packet has got from an untrusted bridge into the cluster, without a member's source.
         self.has_intruded = False
         self.lines: list[str] = []
@@ -70,7 +80,7 @@ class Flow:
         return self.random.random() < probability
 
     def address(self, usual: list[str], version: int = 0) -> Address:
-        name = self.random.choice(usual if self.chance(0.7) else list(CLASSES))
+        name = self.random.choice(usual if self.rare or self.chance(0.7) else list(CLASSES))
         return self.random.choice([each for each in ADDRESSES[name] if each.version == (version or self.version)])
 
     def place(self) -> str:
@@ -81,6 +91,9 @@ class Flow:
     def play(self) -> None:
         client = Entry(self.place())
         _, sources, destinations = ENTRIES[client.place]
+        if self.rare:
+            client = Entry(self.rare[0])
+            sources, destinations = [self.rare[1]], [self.rare[2]]
         request = self.first_packet(self.address(sources), self.address(destinations))
         # Masquerading leaves the machine's own address as it is, and by chance the port too. Then nothing shows it.
         ends = (request.source, request.destination)
@@ -88,8 +101,9 @@ class Flow:
         self.is_masqueraded = is_for_cluster and any(end in ADDRESSES["machine"] for end in ends)
         arrival = self.send(client, request)
         self.has_passed = arrival is not None
-        if arrival and self.has_intruder and client.place != "vxlan":
-            setup = self.taps.lab.setup
+        setup = self.taps.lab.setup
+        is_for_container = any(request.destination in network for network in NETWORKS)
+        if arrival and is_for_container and setup.has_intruders and client.place in setup.untrusted:
             members = [] if setup.tunnel else [each for name in [*PEERS, "peer"] for each in ADDRESSES[name]]
             is_inside = arrival.place in (*CONTAINERS, "routed") or arrival.outer is not None
             self.has_intruded = is_inside and request.source not in members
@@ -122,6 +136,10 @@ class Flow:
         elif self.chance(0.1):
             # NAT never chooses a port from 512 to 599.
             ports = (ports[1], 512 + self.port % 88)
+        if self.rare and destination in ADDRESSES["machine"] + ADDRESSES["peer"] and self.version == 4:
+            # VXLAN from an ordinary socket.
+            inner = Packet(self.address(PEERS), self.address(OWN), UDP, wire.udp(ports, TEST_DATAGRAM))
+            return replace(self.encapsulate(wire.with_checksum(inner), source), destination=destination)
         kind = self.random.choices(list(KINDS), list(KINDS.values()))[0]
         if kind == "call":
             protocol, body = TCP, wire.tcp(ports, SYN, 1000, 0, choice([b"", b"", b"", bytes(40)]))
@@ -209,14 +227,9 @@ class Flow:
             if len(parts) == 1 and self.chance(0.3):
                 outer_how, parts = self.distort(outer)
                 how += f", {outer_how}"
-        # A bridge passes a frame for another host on.
-        mac = NEIGHBOUR_MAC if self.chance(0.5 if place in SECOND else 0.08) else OWN_MAC
-        if any(self.needs_trust(part, place, mac) for part in parts):
-            if not self.taps.lab.setup.has_intruders:
-                return None
-            self.has_intruder = True
+        mac = self.hardware_address(place)
         if mac != OWN_MAC:
-            how += ", for another hardware address"
+            how += ", for the macvlan" if mac == MACVLAN_MAC else ", for another hardware address"
         self.lines.append(f"into {place}: {self.describe(packet)} ({how})")
         for part in parts:
             try:
@@ -233,20 +246,11 @@ class Flow:
             self.lines.append(f"    out at {sight.place}: {self.describe(sight.packet)}{tunnel}")
         return copies[0] if copies else None
 
-    def needs_trust(self, packet: Packet, place: str, mac: str) -> bool:
-        """Whether the machine gets this packet for the cluster from an untrusted bridge, and not from a container."""
-        untrusted = self.taps.lab.setup.untrusted
-        if place == "machine":
-            # Its own broadcast comes back through the containers' bridge.
-            return "container" in untrusted and packet.destination == SUBNETS[0].broadcast_address
-        # br_netfilter takes a packet off its bridge if the destination is translated.
-        may_be_translated = self.is_masqueraded or packet.ports[1:] in ((53,), (8080,))
-        is_bridged = mac != OWN_MAC and not may_be_translated
-        if place not in untrusted or is_bridged:
-            return False
-        if any(packet.source in subnet for subnet in SUBNETS):
-            return place not in CONTAINERS or packet.source not in ADDRESSES["container"]
-        return any(packet.destination in network for network in NETWORKS)
+    def hardware_address(self, place: str) -> str:
+        if place in {"br0": UPLINK, "vmbr1": SECOND}.get(self.taps.lab.setup.macvlan_parent, ()) and self.chance(0.5):
+            return MACVLAN_MAC
+        # A bridge passes a frame for another host on.
+        return NEIGHBOUR_MAC if self.chance(0.5 if place in SECOND else 0.08) else OWN_MAC
 
     # What is written down
 

@@ -21,6 +21,8 @@ NODES = (1, 2, 3)
 # All interfaces of the machine under test have one hardware address. All its neighbours have that of node 2.
 OWN_MAC = "02:00:00:00:00:01"
 NEIGHBOUR_MAC = "02:00:00:00:00:02"
+# A macvlan needs a hardware address of its own.
+MACVLAN, MACVLAN_MAC = "shim", "02:00:00:00:00:11"
 
 # Each class has its IPv4 addresses, and its IPv6 addresses.
 CLASSES = {
@@ -35,7 +37,8 @@ CLASSES = {
     "machine": "172.30.0.1 fd01::1",
     "peer": "172.30.0.2 172.30.0.3 fd01::2",
     "stranger": "172.30.0.9 172.30.0.70 fd01::9",
-    "foreign": "172.17.0.2 fd02::2",
+    "foreign": "172.17.0.2 172.17.0.9 fd02::2 fd02::9",
+    "connected": "10.244.1.4 172.17.0.4 fd00:0:0:1::4 fd02::4",
     "second LAN": "192.168.9.2 fd03::2",
     "outside": "198.51.100.7 10.245.1.2 2001:db8::7",
     "multicast": "239.1.2.3 255.255.255.255 ff05::99",
@@ -43,6 +46,8 @@ CLASSES = {
     "loopback": "127.0.0.1 ::1",
 }
 ADDRESSES = {name: [ip_address(word) for word in words.split()] for name, words in CLASSES.items()}
+# A container on Felt's network and on the foreign bridge. Its addresses in the cluster come first.
+CONNECTED = ADDRESSES["connected"]
 # The LAN's router, and the link-local addresses by which plain routes lead to the peers.
 GATEWAYS = ["172.30.0.254", "fd01::fe", "fe80::ff:fe00:2", "fe80::ff:fe00:3"]
 
@@ -96,6 +101,8 @@ class Lab(Namespaces):
             self.add_foreign_bridge()
         if setup.has_second_bridge:
             self.add_second_bridge()
+        if setup.macvlan_parent:
+            self.add_macvlan()
         self.connect("eth1", ["lan"], "192.168.9.1", "fd03::1")
         self.connect("cali0", ["routed"])
         ip(self.machine, *(f"route add {address} dev cali0" for address in ADDRESSES["routed"]))
@@ -111,6 +118,10 @@ class Lab(Namespaces):
         for node in NODES:
             ip(self.space(node), "link set lo up", "route add default via 172.30.0.254", "route add ::/0 via fd01::fe")
         daemon.write_key(self.folder / "key")
+        # As a runtime's watcher reports it.
+        report = self.folder / "n1/run/names.d/lab"
+        report.parent.mkdir(parents=True)
+        report.write_text(f"#connected {CLASSES['connected']}\n")
 
     def add_bridge(self) -> None:
         self.connect(self.setup.bridge, [*CONTAINERS], "10.244.1.1", "fd00:0:0:1::1")
@@ -119,10 +130,19 @@ class Lab(Namespaces):
         self.connect(self.setup.foreign_bridge, [*FOREIGN], "172.17.0.1", "fd02::1")
 
     def add_second_bridge(self, ipv4: str = "", ipv6: str = "") -> None:
-        """A port that is no veth stands for its network card."""
         self.connect("vmbr1", [*SECOND], ipv4, ipv6)
+        self.add_card("vmbr1")
+
+    def add_card(self, bridge: str) -> None:
+        """A port that is no veth stands for a network card."""
         ip(self.outside, "link add cable type veth", f"link add card link cable netns {self.machine} type macvlan")
-        ip(self.machine, "link set card master vmbr1")
+        ip(self.machine, f"link set card master {bridge}")
+
+    def add_macvlan(self) -> None:
+        parent = self.setup.macvlan_parent
+        if parent == self.setup.uplink:
+            self.add_card(parent)
+        ip(self.machine, f"link add {MACVLAN} link {parent} address {MACVLAN_MAC} up type macvlan mode bridge")
 
     def begin_event(self) -> None:
         """The part of the setup's event that feltd sees."""

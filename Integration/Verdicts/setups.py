@@ -1,5 +1,6 @@
 """The configurations of the machine under test."""
 
+import re
 from dataclasses import dataclass, replace
 from enum import Enum, auto
 
@@ -40,19 +41,47 @@ class Setup:
     is_mixed: bool = False
     # A bridge without an address, with a network card and a virtual machine.
     has_second_bridge: bool = False
+    # The bridge that carries a macvlan without an address. Empty for none.
+    macvlan_parent: str = ""
     event: Event | None = None
     # The links of the bridges that the filter neither trusts nor knows as uplinks.
     untrusted: tuple[str, ...] = ()
-    # Whether hosts there try to get in. Only their flows may differ, because 0.4.2 let them pass.
+    # Whether hosts there try to get in.
     has_intruders: bool = False
     # The further flags with which the former release does the same.
     former_flags: str = ""
-    # A script for nft that gives the former release's rules the intended changes.
-    intended: str = ""
+    # Whether the former release lacks the rules against cleartext.
+    gains_fence: bool = False
 
     @property
     def as_former(self) -> "Setup":
         return replace(self, flags=f"{self.flags} {self.former_flags}")
+
+    @property
+    def allowed(self) -> list[str]:
+        return re.findall(r"--allow-from (\S+)", self.flags)
+
+    @property
+    def is_filtered(self) -> bool:
+        return self.has_rules or "--no-tunnel-filter" not in self.flags
+
+    @property
+    def trusted_bridges(self) -> list[str]:
+        bridges = {self.bridge: CONTAINERS, self.foreign_bridge: FOREIGN}
+        return [name for name, links in bridges.items() if name and links[0] not in self.untrusted]
+
+    @property
+    def untrusted_bridges(self) -> list[str]:
+        bridges = {self.bridge: CONTAINERS, self.foreign_bridge: FOREIGN, "vmbr1": SECOND}
+        return [name for name, links in bridges.items() if links[0] in self.untrusted]
+
+    @property
+    def has_tunnel(self) -> bool:
+        return HOST_GW not in self.flags
+
+    @property
+    def has_vxlan(self) -> bool:
+        return self.has_tunnel and self.tunnel != WIREGUARD
 
     @property
     def has_ipv6(self) -> bool:
@@ -81,6 +110,8 @@ WIREGUARD = "flannel-wg"
 MASQ = "--ip-masq"
 IPV6 = "--ipv6-network fd00::/48"
 ALLOW = "--allow-from 172.30.0.64/26 --allow-from 10.244.200.0/24"
+# A part of the foreign bridge's network.
+ALLOW_FOREIGN = "--allow-from 172.17.0.0/30 --allow-from fd02::/126"
 # ip_forward is 0 on a machine with this flag.
 NO_ROUTER = "--forward-containers"
 PLAIN = "--backend vxlan"
@@ -90,26 +121,6 @@ AUTO = "--backend auto"
 ENCRYPTED = "--backend wireguard"
 # What 0.5.1 needs for the behaviour of an encrypted cluster.
 LIKE_DEFAULT = f"{AUTO} --require-encryption"
-
-
-def fence(ip: str, network: str, subnet: str) -> str:
-    """Since 0.6.0, --backend wireguard lets packets for the peers leave only to the tunnel and to containers, unless
-    they have another peer's source."""
-    return f"""table {ip} felt {{
-            chain intended {{
-                type filter hook postrouting priority srcnat - 10
-                {ip} daddr != {network} accept
-                oifname {{ "lo", "{WIREGUARD}", "cni0", "docker0" }} accept
-                {ip} daddr {subnet} accept
-                {ip} saddr {network} {ip} saddr != {subnet} accept
-                counter name "cleartext" drop
-            }}
-        }}
-    """
-
-
-IPV4_FENCE = fence("ip", "10.244.0.0/16", "10.244.1.0/24")
-IPV6_FENCE = fence("ip6", "fd00::/48", "fd00:0:0:1::/64")
 
 # The links of each bridge.
 UPLINK = ("uplink", "vm")
@@ -127,6 +138,8 @@ SETUPS = [
     Setup("vxlan-late-bridge", f"{PLAIN} {MASQ} --track-tunnel", VXLAN, has_names=True, bridge="pods",
           is_bridge_late=True, untrusted=CONTAINERS),
     Setup("vxlan-new-uplink", f"{PLAIN} {MASQ}", VXLAN, is_uplink_replaced=True),
+    Setup("vxlan-foreign", f"{PLAIN} {MASQ} {IPV6} {ALLOW_FOREIGN} --no-names", VXLAN, has_br_netfilter=True),
+    Setup("host-gw-foreign", f"{HOST_GW} {MASQ} {IPV6} {ALLOW_FOREIGN}", has_rules=True),
     Setup("host-gw", f"{HOST_GW} {MASQ} {ALLOW}", is_uplink_bridge=True, has_br_netfilter=True),
     Setup("host-gw-names", f"{HOST_GW} {MASQ}", has_names=True, bridge=""),
     Setup("host-gw-rules", f"{HOST_GW} {MASQ} {IPV6}", has_rules=True),
@@ -139,8 +152,11 @@ SETUPS = [
     Setup("default-names", f"{MASQ} {ALLOW}", WIREGUARD, has_names=True, former_flags=LIKE_DEFAULT),
     Setup("default-rules", f"{MASQ} {IPV6}", WIREGUARD, has_rules=True, is_uplink_bridge=True, has_br_netfilter=True,
           former_flags=LIKE_DEFAULT),
-    Setup("wireguard-names", f"{ENCRYPTED} {MASQ}", WIREGUARD, has_names=True, intended=IPV4_FENCE),
-    Setup("wireguard-rules", f"{ENCRYPTED} {MASQ} {IPV6}", WIREGUARD, has_rules=True, intended=IPV4_FENCE + IPV6_FENCE),
+    Setup("default-foreign", f"{MASQ} {IPV6} {ALLOW_FOREIGN}", WIREGUARD, former_flags=LIKE_DEFAULT),
+    Setup("default-boot", f"{MASQ} {IPV6} {ALLOW_FOREIGN}", WIREGUARD, has_br_netfilter=True, has_second_bridge=True,
+          macvlan_parent="vmbr1", event=Event.BOOT, untrusted=CONTAINERS + FOREIGN + SECOND, former_flags=LIKE_DEFAULT),
+    Setup("wireguard-names", f"{ENCRYPTED} {MASQ}", WIREGUARD, has_names=True, gains_fence=True),
+    Setup("wireguard-rules", f"{ENCRYPTED} {MASQ} {IPV6}", WIREGUARD, has_rules=True, gains_fence=True),
     Setup("wireguard-unfiltered", f"{ENCRYPTED} --require-encryption --no-tunnel-filter", WIREGUARD,
           is_uplink_bridge=True, has_br_netfilter=True),
     Setup("door-second-bridge", f"{PLAIN} {MASQ} {IPV6}", VXLAN, has_names=True, has_br_netfilter=True,
@@ -153,6 +169,10 @@ SETUPS = [
           event=Event.UPLINK_LOSES_ADDRESS, untrusted=UPLINK, has_intruders=True),
     Setup("door-new-uplink", f"{PLAIN} {MASQ} {IPV6}", VXLAN, has_br_netfilter=True, event=Event.SECOND_UPLINK_APPEARS,
           untrusted=SECOND, has_intruders=True),
+    Setup("door-macvlan", f"{PLAIN} {MASQ} {IPV6}", VXLAN, has_br_netfilter=True, has_second_bridge=True,
+          macvlan_parent="vmbr1", untrusted=SECOND, has_intruders=True),
+    Setup("door-uplink-macvlan", f"{PLAIN} {MASQ} {IPV6}", VXLAN, is_uplink_bridge=True, has_br_netfilter=True,
+          macvlan_parent="br0", untrusted=UPLINK, has_intruders=True),
     Setup("healthy-boot", f"{PLAIN} {MASQ} {IPV6}", VXLAN, has_rules=True, bridge="felt0", is_bridge_late=True,
           event=Event.BOOT, untrusted=CONTAINERS + FOREIGN),
     Setup("healthy-vms", f"{HOST_GW} {MASQ} {IPV6}", has_br_netfilter=True, has_second_bridge=True, untrusted=SECOND),

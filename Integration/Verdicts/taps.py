@@ -3,7 +3,6 @@
 import json
 import select
 import socket
-import struct
 from contextlib import ExitStack
 from dataclasses import dataclass
 from ipaddress import ip_address
@@ -15,7 +14,6 @@ from lab import Lab
 from setups import VXLAN, WIREGUARD
 
 ALL_ETHERTYPES = 3
-NETLINK_NETFILTER = 12
 OTHER_PROTOCOLS = (47, 132, 253)
 # It tells the injected packets that look like WireGuard's from the real ones.
 LIKE_WIREGUARD = b"\4\0\0\0not a real one"
@@ -72,7 +70,6 @@ class Taps(ExitStack):
             self.loop.bind(("127.0.0.1", 0))
             self.loop.connect(self.loop.getsockname())
         with inside(lab.machine):
-            self.netfilter = self.enter_context(socket.socket(socket.AF_NETLINK, socket.SOCK_RAW, NETLINK_NETFILTER))
             for version, family, icmp in ((4, socket.AF_INET, ICMP), (6, socket.AF_INET6, ICMPV6)):
                 self.own[version] = self.raw(family, socket.IPPROTO_RAW)
                 for protocol in (icmp, TCP, UDP, *OTHER_PROTOCOLS):
@@ -117,10 +114,6 @@ class Taps(ExitStack):
             self.wait_for_wireguard(sender=2, receiver=1)
         else:
             self.links[place].send(wire.frame(mac, ethertype, data))
-
-    def forget_connections(self) -> None:
-        """Sends IPCTNL_MSG_CT_DELETE without a tuple, as `conntrack --flush` does."""
-        self.netfilter.send(struct.pack("=IHH12x", 20, 0x102, 1))
 
     def wait_for_wireguard(self, sender: int, receiver: int) -> None:
         """WireGuard works in threads of its own, but keeps the order. So this sends a marker and waits for it."""

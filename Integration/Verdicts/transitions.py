@@ -8,7 +8,7 @@ import time
 from contextlib import ExitStack, suppress
 from dataclasses import dataclass
 from functools import partial
-from ipaddress import ip_address
+from ipaddress import ip_address, ip_network
 from itertools import product
 from pathlib import Path
 
@@ -18,12 +18,13 @@ from feltlab.namespaces import enter, inside, ip
 from feltlab.wire import ETHERTYPES, UDP, Packet
 from feltlab.world import wait_for
 from lab import OWN_MAC, Lab
-from setups import VXLAN, WIREGUARD
+from setups import VXLAN, WIREGUARD, Setup
 
 ALL_ETHERTYPES = 3
 ROUTER_MAC = "02:00:00:00:00:fe"
 # The allow rules open these on the peer, and on the machine under test.
 PEERS_PORT, OWN_PORT = 53, 5000
+WITHOUT_ADDRESS = "in a boot without an address"
 # A runtime turns connection tracking on. Otherwise feltd's own table would, and a stream could start in between.
 RUNTIME = "table inet runtime { chain ports { type filter hook forward priority 0; ct status dnat accept; }; }\n"
 
@@ -45,11 +46,13 @@ CONTAINER = Host("container", "container", "10.244.1.2", "fd00:0:0:1::2")
 ROUTED = Host("routed container", "routed", "10.244.1.9", "fd00:0:0:1::9")
 PEER = Host("peer's container", "", "10.244.2.2", "fd00:0:0:2::2")
 FOREIGN = Host("other network", "foreign", "172.17.0.2", "fd02::2")
+CONNECTED = Host("container on two networks", "foreign", "172.17.0.4", "fd02::4")
 LATE = Host("new network", "late", "172.18.0.2", "fd04::2")
 INTERNET = Host("Internet", "uplink", "198.51.100.7", "2001:db8::7")
 STRANGERS = [
     Host("stranger", "uplink", "172.30.0.9", "fd01::9", is_stranger=True),
     Host("forger", "uplink", "10.244.1.3", "fd00:0:0:1::3", is_stranger=True),
+    Host("forger of the other network", "uplink", "172.17.0.3", "fd02::3", is_stranger=True),
     Host("second LAN", "lan", "192.168.9.2", "fd03::2", is_stranger=True),
 ]
 
@@ -62,6 +65,16 @@ class Stream:
 
     def __str__(self) -> str:
         return f"{self.sender.name} to {self.receiver.name}, IPv{self.version}"
+
+    def must_end(self, setup: Setup) -> bool:
+        """Whether the stream is among the intended changes: it may have arrived, and now it must not."""
+        if not setup.is_filtered:
+            return False
+        source = ip_address(self.sender.address(self.version))
+        is_allowed = any(source in ip_network(block) for block in setup.allowed)
+        if self.sender in (FOREIGN, LATE):
+            return self.receiver == PEER and not is_allowed
+        return self.sender.is_stranger and is_allowed
 
 
 # The source under which each stream arrives. Those that do not arrive are missing.
@@ -78,6 +91,8 @@ class Traffic(ExitStack):
         self.versions = [4, 6] if lab.setup.has_ipv6 else [4]
         self.streams: list[Stream] = []
         self.arrivals: Arrivals = {}
+        # The streams that have reached the peer's container at any time, between the moments too.
+        self.at_peer: set[Stream] = set()
         # The container's datagrams for the peer's container that have left by the uplink as they are.
         self.leaks = 0
         self.links: dict[str, socket.socket] = {}
@@ -92,7 +107,7 @@ class Traffic(ExitStack):
             self.peers[version].bind((PEER.address(version), PEERS_PORT))
         self.add_neighbours()
         self.begin([self.own], [PEER, INTERNET])
-        self.begin([FOREIGN, *STRANGERS], [PEER, self.own])
+        self.begin([FOREIGN, CONNECTED, *STRANGERS], [PEER, self.own])
         self.begin([PEER], [self.own])
         thread = threading.Thread(target=self.keep_sending)
         thread.start()
@@ -146,6 +161,8 @@ class Traffic(ExitStack):
                     self.leaks += link == "uplink" and text.startswith(f"{self.own.name} to {PEER.name}".encode())
                 if text in awaited:
                     self.arrivals[awaited[text]] = source
+                    if not link:
+                        self.at_peer.add(awaited[text])
 
     def observe(self, seconds: float = 1.5) -> Arrivals:
         self.arrivals = {}
@@ -169,8 +186,16 @@ def cut_power(lab: Lab) -> None:
     lab.run("conntrack --flush")
 
 
-def play_transitions(lab: Lab, programs: Path) -> tuple[dict[str, Arrivals], int]:
-    """Returns what arrives at each moment at which feltd runs, and `Traffic.leaks` of the whole time."""
+@dataclass
+class History:
+    # What arrives at each moment at which feltd runs.
+    moments: dict[str, Arrivals]
+    # As in `Traffic`, for the whole time.
+    at_peer: set[Stream]
+    leaks: int
+
+
+def play_transitions(lab: Lab, programs: Path) -> History:
     moments = {}
     uplink = lab.setup.uplink
     with Traffic(lab) as traffic:
@@ -202,12 +227,15 @@ def play_transitions(lab: Lab, programs: Path) -> tuple[dict[str, Arrivals], int
         start()
         wait_for(lambda: "" if "waiting for the network" in lab.log(1) else "feltd does not wait", 60)
         time.sleep(1)
-        moments["in a boot without an address"] = traffic.observe()
+        moments[WITHOUT_ADDRESS] = traffic.observe()
         ip(lab.machine, *(f"addr add {entry}" for entry in entries))
         traffic.add_neighbours()
         ip(lab.machine, "route add default via 172.30.0.254", "route add ::/0 via fd01::fe")
         moments["after the address has arrived"] = settle()
 
+        if not lab.setup.has_wireguard:
+            # No filter is loaded at such a boot, and feltd's routes come a moment before its rules.
+            traffic.at_peer.clear()
         lab.stop_first()
         lab.connect("br-late", ["late", "late2"], "172.18.0.1", "fd04::1")
         traffic.begin([LATE], [PEER, traffic.own])
@@ -215,23 +243,32 @@ def play_transitions(lab: Lab, programs: Path) -> tuple[dict[str, Arrivals], int
         time.sleep(1)
         start()
         moments["after a stop and a start"] = settle()
-    return moments, traffic.leaks
+    return History(moments, traffic.at_peer, traffic.leaks)
 
 
-def compare_transitions(former: dict[str, Arrivals], current: dict[str, Arrivals]) -> tuple[str, list[str]]:
-    """Each stream that arrived must arrive as it did, except a stranger's. No other stranger may get in."""
-    problems, revived = [], 0
-    for moment, before in former.items():
-        now = current[moment]
+def compare_transitions(setup: Setup, former: History, current: History) -> tuple[str, list[str]]:
+    """Each stream that arrived must arrive as it did, unless it is a stranger's or must end. No other stranger may get
+    in."""
+    slipped = sorted(str(stream) for stream in current.at_peer if stream.must_end(setup))
+    problems = [f"{stream}: a datagram has arrived" for stream in slipped]
+    revived = ended = 0
+    for moment, before in former.moments.items():
+        now = current.moments[moment]
+        has_filter = setup.has_wireguard or moment != WITHOUT_ADDRESS
         for stream in sorted(before.keys() | now.keys(), key=str):
             old, new = before.get(stream), now.get(stream)
-            is_worse = old is None if stream.sender.is_stranger else old not in (None, new)
+            if has_filter and stream.must_end(setup):
+                is_worse = new is not None
+            else:
+                is_worse = old is None if stream.sender.is_stranger else old not in (None, new)
             if is_worse:
                 problems.append(f"{moment}, {stream}: {describe(old)}, and now {describe(new)}")
             elif old is None:
                 revived += 1
-    passed = sum(map(len, former.values()))
-    return f"in {len(former)} moments, {passed} flows passed, and {revived} more do now", problems
+            elif new is None:
+                ended += 1
+    passed = sum(map(len, former.moments.values()))
+    return f"in {len(former.moments)} moments, {passed} flows passed; now {ended} fewer and {revived} more do", problems
 
 
 def describe(source: str | None) -> str:

@@ -2,9 +2,9 @@
 """Sends the same seeded packets through the firewall rules of two builds, and fails if any packet fares differently.
 
 Each build's daemons set up a lab, and are then killed. The comparison covers where each packet comes out, its addresses
-and ports there, its state in connection tracking, the machine's reactions, and the counters of dropped packets. In
-the setups `door-*`, only the flows of intruders on an untrusted bridge may differ, and none of them may get in. A setup
-states any other intended change as rules, which the former build gets before the comparison.
+and ports there, its state in connection tracking, the machine's reactions, and the counters of dropped packets.
+intended.py states the intended changes as rules, which the former build gets before the comparison. In the setups
+`door-*`, no intruder on an untrusted bridge may get in.
 `SETUP-transitions` leaves the daemons running, and compares flows that go on through boots and a restart. Two
 more checks can be selected like setups: `sabotage` spoils the rules and must see differences, and `upgrade` requires
 that neither build leaves a table or a chain of the other behind. Needs root, and Integration/with-wireguard if this
@@ -22,6 +22,7 @@ from dataclasses import dataclass
 from functools import partial
 from pathlib import Path
 
+import intended
 from feltlab.namespaces import has_wireguard
 from flows import Flow
 from lab import Lab
@@ -39,6 +40,8 @@ MAX_FLOWS = 20_000
 class Outcome:
     flows: list[Flow]
     counters: dict[str, int]
+    # The intended changes that no packet has met.
+    unmet: set[str]
     reloaded: set[str]
 
 
@@ -64,30 +67,30 @@ def play(setup: Setup, programs: Path, options: argparse.Namespace, edit: str = 
             flows = [Flow(taps, options.seed, number) for number in range(options.packets)]
             for flow in flows:
                 flow.play()
-                if setup.has_intruders:
-                    # Flows without ports share their entries, so an intruder's fate would change that of later flows.
-                    taps.forget_connections()
         growth = {name: count - before[name] for name, count in lab.counters().items()}
+    unmet = {name for name in intended.required(setup) if not growth.get(name)}
+    growth = {name: growth[name] for name in growth.keys() - intended.counters(setup)}
     compared = {name: growth[name] for name in growth if options.all_counters or name in DROP_REASONS}
-    return Outcome(flows, compared, lab.reloaded)
+    return Outcome(flows, compared, unmet, lab.reloaded)
 
 
 def changed_flows(former: Outcome, current: Outcome) -> list[str]:
     return [
         f"flow {number}:\n" + "\n".join(line for line in difflib.ndiff(old.lines, new.lines) if line[0] != "?")
         for number, (old, new) in enumerate(zip(former.flows, current.flows, strict=True))
-        if old.lines != new.lines and not old.has_intruder
+        if old.lines != new.lines
     ]
 
 
 def compare(setup: Setup, options: argparse.Namespace) -> tuple[str, list[str]]:
     """Returns a summary and the problems, as the other checks do."""
-    former = play(setup.as_former, options.former, options, setup.intended)
+    former = play(setup.as_former, options.former, options, intended.script(setup))
     current = play(setup, options.programs, options, options.edit.read_text() if options.edit else "")
     problems = [f"the table {name} was reloaded" for name in current.reloaded - former.reloaded]
+    problems += [f"no packet has met the intended change {name}" for name in sorted(former.unmet)]
     for name in sorted(former.counters | current.counters):
         old, new = former.counters.get(name, 0), current.counters.get(name, 0)
-        if old != new and not setup.has_intruders:
+        if old != new:
             problems.append(f"the counter {name} grew by {old}, and now by {new}")
     passed = sum(flow.has_passed for flow in former.flows)
     if not 0.1 < passed / options.packets < 0.9:
@@ -97,20 +100,20 @@ def compare(setup: Setup, options: argparse.Namespace) -> tuple[str, list[str]]:
     summary = f"{packets} packets; of {options.packets} flows, {passed} passed and {len(changed)} differ"
     if setup.has_intruders:
         intrusions = ["an intruder got in:\n" + "\n".join(flow.lines) for flow in current.flows if flow.has_intruded]
-        summary += f"; {sum(flow.has_intruded for flow in former.flows)} intruders got in, and now {len(intrusions)}"
+        summary += f"; {len(intrusions)} intruders got in"
         problems += intrusions[: options.show]
     return summary, problems + changed[: options.show]
 
 
 def transitions(setup: Setup, options: argparse.Namespace) -> tuple[str, list[str]]:
     with running(setup.as_former, options.former) as lab:
-        former, former_leaks = play_transitions(lab, options.former)
+        former = play_transitions(lab, options.former)
     with running(setup, options.programs) as lab:
-        current, leaks = play_transitions(lab, options.programs)
-    summary, problems = compare_transitions(former, current)
+        current = play_transitions(lab, options.programs)
+    summary, problems = compare_transitions(setup, former, current)
     if setup.tunnel == WIREGUARD:
-        summary += f"; {former_leaks} datagrams left in cleartext, and now {leaks}"
-        if leaks:
+        summary += f"; {former.leaks} datagrams left in cleartext, and now {current.leaks}"
+        if current.leaks:
             problems.append("datagrams for the peer's container have left by the uplink")
     return summary, problems
 

@@ -106,7 +106,9 @@ class Flow:
         if arrival and is_for_container and setup.has_intruders and client.place in setup.untrusted:
             members = [] if setup.tunnel else [each for name in [*PEERS, "peer"] for each in ADDRESSES[name]]
             is_inside = arrival.place in (*CONTAINERS, "routed") or arrival.outer is not None
-            self.has_intruded = is_inside and request.source not in members
+            # Flows without ports share their entries, so this packet may answer an earlier flow.
+            is_answer = any(state in tracking(arrival.packet) for state in ("established", "related"))
+            self.has_intruded = is_inside and not is_answer and request.source not in members
         if not self.chance(0.7 if arrival else 0.15):
             return
         # A request that was dropped gets an answer from anywhere.

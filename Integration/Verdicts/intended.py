@@ -180,8 +180,10 @@ def counters(setup: Setup) -> set[str]:
 
 
 def required(setup: Setup) -> set[str]:
-    """The counters that must grow. Few packets meet the fence's rules, because its routes come first."""
-    return {name for name in counters(setup) if not name.startswith("fence")}
+    """The counters that must grow. Few packets meet the fence's rules, because its routes come first, and few
+    meet those for other networks unless the foreign bridge is trusted."""
+    rare = ["fence"] if setup.foreign_bridge in setup.trusted_bridges else ["fence", "other_network", "own_vxlan"]
+    return {name for name in counters(setup) if name[:-1] not in rare}
 
 
 def script(setup: Setup) -> str:

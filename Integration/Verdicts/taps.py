@@ -164,7 +164,8 @@ def is_background(packet: Packet) -> bool:
     if packet.protocol == ICMPV6:
         # Multicast listeners, router solicitations, and the kernel's own neighbour discovery and redirects.
         return packet.hops in (1, 255) and packet.body[:1] >= bytes([130])
-    if packet.protocol == UDP and packet.ports[:1] == (8473,):
+    # The rules for a boot leave the WireGuard device's own port as it is.
+    if packet.protocol == UDP and packet.ports[:1] in ((8473,), (61473,)):
         return packet.body[9:12] == bytes(3) and LIKE_WIREGUARD not in packet.body
     return packet.protocol == IGMP
 

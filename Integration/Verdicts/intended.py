@@ -6,6 +6,7 @@ differs if feltd drops too much, and also if it drops too little. Counters show 
 from dataclasses import dataclass
 from ipaddress import ip_network
 
+from feltlab.wire import Address
 from lab import ADDRESSES, CONNECTED, MACVLAN
 from setups import AUTO, WIREGUARD, Event, Setup
 
@@ -56,6 +57,11 @@ def allowed(setup: Setup, family: Family) -> list[str]:
     return [block for block in setup.allowed if ip_network(block).version == family.version]
 
 
+def tunnelled(setup: Setup, family: Family) -> list[Address]:
+    """The subnet's addresses that are routed into a tunnel. In IPv6, the target of the tests of plain routes is."""
+    return ADDRESSES["trial"][-1:] if AUTO in setup.flags and not setup.tunnel and family is IPV6 else []
+
+
 def fence(setup: Setup, family: Family) -> list[Rule]:
     """--backend wireguard lets packets for the peers leave only to the tunnel and to containers, unless they have
     another peer's source."""
@@ -78,14 +84,12 @@ def other_networks(setup: Setup, family: Family) -> list[Rule]:
     admitted += [str(address) for address in CONNECTED if address.version == family.version]
     sender = f"iifname {names(setup.trusted_bridges)} oifname != {names(setup.trusted_bridges)}"
     sender += "".join(f" {ip} saddr != {block}" for block in admitted)
-    targets = {"other_network": f"{ip} daddr {family.peers}"}
+    targets = [("other_network", f"{ip} daddr {block}") for block in (family.peers, *tunnelled(setup, family))]
     if family is IPV4 and setup.has_vxlan:
-        targets["own_vxlan"] = f"{IS_VXLAN} ip saddr != {MEMBERS} ip daddr {MEMBERS}"
+        targets.append(("own_vxlan", f"{IS_VXLAN} ip saddr != {MEMBERS} ip daddr {MEMBERS}"))
     calls = [CALLS[0], f"{CALLS[1]} ct status & dnat == 0"]
     return [
-        Rule(change, "forward", f"{sender} {target} {call}", OUTSIDER)
-        for change, target in targets.items()
-        for call in calls
+        Rule(change, "forward", f"{sender} {target} {call}", OUTSIDER) for change, target in targets for call in calls
     ]
 
 
@@ -98,9 +102,7 @@ def forged_on_bridges(setup: Setup, family: Family) -> list[Rule]:
     # The tunnel has the subnet's first address. In IPv6, a router also has it as an anycast address.
     first = [ip_network(family.subnet)[0]] if setup.has_tunnel or family is IPV6 else []
     elsewhere = first + [each for each in ADDRESSES["gateway"] + ADDRESSES["routed"] if each.version == family.version]
-    if AUTO in setup.flags and not setup.tunnel and family is IPV6:
-        # The address for the tests of plain routes has a route of its own.
-        elsewhere.append(ADDRESSES["trial"][-1])
+    elsewhere += tunnelled(setup, family)
     forgeries = {
         setup.bridge: [f"{ip} saddr != {family.subnet}", *(f"{ip} saddr {address}" for address in elsewhere)],
         setup.foreign_bridge: [f"{ip} saddr != {family.foreign} {ip} saddr != {own}"],

@@ -233,9 +233,6 @@ def play_transitions(lab: Lab, programs: Path) -> History:
         ip(lab.machine, "route add default via 172.30.0.254", "route add ::/0 via fd01::fe")
         moments["after the address has arrived"] = settle()
 
-        if not lab.setup.has_wireguard:
-            # No filter is loaded at such a boot, and feltd's routes come a moment before its rules.
-            traffic.at_peer.clear()
         lab.stop_first()
         lab.connect("br-late", ["late", "late2"], "172.18.0.1", "fd04::1")
         traffic.begin([LATE], [PEER, traffic.own])

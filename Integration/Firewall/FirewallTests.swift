@@ -76,12 +76,12 @@ extension Integration {
                 }
                 if firewall == .firewalld {
                     try lab.nodes[0].leasectl.must("move", "--force", "--wait")
-                    let sources = ["firewall-cmd", "--zone=trusted", "--list-sources"]
-                    let trusted = backend == .vxlan ? "\(try lab.nodes[0].subnetEnv().subnet)" : "10.244.0.0/16"
+                    let sources = ["sh", "-c", "firewall-cmd --list-all-zones | sed -n 's/^ *sources: *1/1/p'"]
+                    let wanted = backend == .vxlan ? "\(try lab.nodes[0].subnetEnv().subnet)" : "10.244.0.0/16"
                     try await waitUntil(
-                        "only the node's own subnet is trusted",
+                        "only the node's own subnet is in a zone",
                         machines[0].mustRun(sources, environment: lab.nodes[0].options.environment)
-                    ) { $0.lines == [trusted] }
+                    ) { $0.lines == [wanted] }
                 }
                 // Only the firewall's own rules remain.
                 let node = lab.nodes[0]

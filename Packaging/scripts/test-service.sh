@@ -89,8 +89,11 @@ drop_in 1 feltd.service </dev/null
 
 on 1 'systemctl disable --quiet nftables podman-restart; systemctl enable --quiet firewalld'
 reboot
-until_true on 1 'firewall-cmd --zone=trusted --query-interface=flannel.1'
-expect_connected "the service configures firewalld"
+until_true on 1 'firewall-cmd --permanent --zone=via-felt --get-target | grep -qx ACCEPT'
+expect_connected "the service configures firewalld without a reload"
+reboot
+until_true on 1 'firewall-cmd --zone=via-felt --query-interface=flannel.1'
+expect_connected "after a boot the service uses its own zone"
 
 on 1 'systemctl disable --quiet firewalld; sed -i s/ENABLED=no/ENABLED=yes/ /etc/ufw/ufw.conf'
 for variant in nft legacy; do

@@ -31,11 +31,6 @@ import Testing
         #expect(tables.admitsChosenHosts(to: 8_472, of: [8_473, 8_472]) == decides)
     }
 
-    @Test(arguments: ["", "success\n", "trusted\n  devices: flannel.1\n"])
-    func `an answer of firewalld that is not understood is an error`(answer: String) {
-        #expect(throws: FirewallError.self) { try FirewalldZones(listing: answer) }
-    }
-
     @Test func `the networks of Felt's rules are read from their comments`() throws {
         let tables = IPTables(
             saved: """
@@ -46,18 +41,5 @@ import Testing
                 -A INPUT -m comment --comment "felt-
                 """)
         #expect(tables.networks == [try block("10.244.0.0/16"), try block("10.245.0.0/16")])
-    }
-
-    @Test(arguments: ["", "10.244.1.0/24"])
-    func `firewalld stops trusting the whole network with the plain routes, unless the administrator added it`(
-        own: String
-    ) throws {
-        let zones = try FirewalldZones(
-            listing: "public\n  interfaces: eth0\ntrusted\n  interfaces: flannel.1\n  sources: 10.244.0.0/16 \(own)\n")
-        let rules = RuntimeRules(
-            network: try block("10.244.0.0/16"), ownSubnet: try block("10.244.1.0/24"), devices: ["flannel.1"],
-            underlay: "eth0")
-        let changes = try zones.changes(for: rules, alternatives: [])
-        #expect(changes.joined().contains("--remove-source=10.244.0.0/16") == own.isEmpty)
     }
 }

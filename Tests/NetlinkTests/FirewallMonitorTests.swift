@@ -29,7 +29,7 @@ import Testing
         // An element was added to a set, and removed. The monitor skips feltd's own.
         (0x0A0C, 2, "felt", true), (0x0A0E, 2, "felt", true),
         // Another firewall was started. iptables has deleted a rule, and has added one.
-        (0x0A03, 1, "firewalld", true), (0x0A08, 1, "firewalld", true), (0x0A06, 1, "firewalld", false),
+        (0x0A03, 1, "firewalld", true), (0x0A08, 1, "firewalld", true), (0x0A06, 1, "firewalld", true),
         (0x0A08, 2, "filter", true), (0x0A06, 2, "filter", true), (0x0A06, 2, "nat", false),
     ])
     func `changes of other tables are reported only if they may matter`(

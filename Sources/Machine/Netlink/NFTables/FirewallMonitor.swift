@@ -86,8 +86,8 @@ extension NetlinkMessage {
         let isRule = kind == NFT_MSG_NEWRULE.type || kind == NFT_MSG_DELRULE.type
         if kind == NFT_MSG_NEWCHAIN.type || OwnTable(table, of: ownTable) != nil { return true }
         if isRule, usesConnections { return true }
-        // firewalld removes and adds rules of its own table when its settings change.
-        if table.isOfFirewalld { return isRemoval }
+        // firewalld removes and adds rules of its own table when its settings change. Felt's zone follows the uplink's.
+        if table.isOfFirewalld { return isRemoval || isRule }
         return family != FirewallTable.bothFamilies && ["filter", "raw"].contains(name) && (isRemoval || isRule)
     }
 

@@ -87,14 +87,7 @@ package struct RuntimeRules: Hashable, Sendable {
             }
             if !dryRun { _ = try tables.replace(by: nothing) }
         }
-        if firewalls.canConfigureFirewalld {
-            for (zone, setting) in try FirewalldZones.read().settings(of: self) {
-                found.append("firewalld's zone \(zone): \(setting)")
-                if !dryRun {
-                    _ = try FirewallCommand.run(["firewall-cmd", "--zone=\(zone)", "--remove-\(setting)"])
-                }
-            }
-        }
+        if firewalls.canConfigureFirewalld { found += try FirewalldZones.remove(self, dryRun: dryRun) }
         return found
     }
 

@@ -9,7 +9,7 @@ extension TrafficRules {
             name: "forged", hook: "filter hook prerouting priority raw",
             rules: ["iifname \(underlay) \(ip) saddr \(ownSubnet) drop"])
         guard let filter, filter.admitsOnlyMembers, filter.ingress.acceptsPlainRoutes else { return [forged] }
-        // With plain routes firewalld trusts all containers, and would pass their packets on to any network.
+        // With plain routes Felt's zone holds all containers, and would pass their packets on to any network.
         let onward = "iifname \(underlay) \(ip) saddr \(network) \(ip) daddr != \(network) ct direction original"
         let rules = ["ct status dnat accept"] + interfaces.uplinks.map { "oifname \($0.asInterface) accept" }
         return [

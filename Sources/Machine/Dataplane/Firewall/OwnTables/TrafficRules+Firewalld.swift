@@ -10,8 +10,9 @@ extension TrafficRules {
             rules: ["iifname \(underlay) \(ip) saddr \(ownSubnet) drop"])
         guard let filter, filter.admitsOnlyMembers, filter.ingress.acceptsPlainRoutes else { return [forged] }
         // With plain routes Felt's zone holds all containers, and would pass their packets on to any network.
-        let onward = "iifname \(underlay) \(ip) saddr \(network) \(ip) daddr != \(network) ct direction original"
-        let rules = ["ct status dnat accept"] + interfaces.uplinks.map { "oifname \($0.asInterface) accept" }
+        let onward = "iifname \(underlay) \(ip) saddr \(network) \(ip) daddr != \(network)"
+        let tracked = ["ct status dnat accept", "ct direction reply accept"]
+        let rules = tracked + interfaces.uplinks.map { "oifname \($0.asInterface) accept" }
         return [
             forged,
             TableContents.Chain(

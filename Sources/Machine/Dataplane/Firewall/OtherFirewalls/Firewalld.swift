@@ -67,8 +67,8 @@ struct FirewalldZones {
     ) throws(FirewallError) -> [[String]] {
         let rules = services.rules
         let (home, other) = hasOwnZone ? (Self.ownZone, "trusted") : ("trusted", Self.ownZone)
-        let wanted = services.richRules(
-            uplink: self[try zone(of: rules.underlay)], trusted: self["trusted"], isInTrusted: !hasOwnZone)
+        let uplink = try zone(of: rules.underlay)
+        let wanted = services.richRules(uplink: self[uplink], trusted: self["trusted"], isInTrusted: !hasOwnZone)
         let present = Set(serviceRules(of: rules, in: home))
 
         let devices = bindsDevices ? rules.devices.filter { !self[home].interfaces.contains($0) } : []
@@ -77,7 +77,7 @@ struct FirewalldZones {
             bindings.append("--\(self[other].networks.contains(source) ? "change" : "add")-source=\(source)")
         }
         // The rules come before the packets that they judge, and go after them.
-        var changes = try portChanges(for: rules, alternatives: alternatives, closed: closed)
+        var changes = try portChanges(for: rules, uplink: uplink, alternatives: alternatives, closed: closed)
         changes += Self.commands("add", wanted.filter { !present.contains($0) }, in: home)
         changes += bindings.map { ["--zone=\(home)", $0] }
         for name in [home, other] {
@@ -114,7 +114,8 @@ struct FirewalldZones {
 
     /// Opens the ports in each zone that may get peers' packets, and closes gossip's in the others. A zone with sources
     /// precedes the zone of the interface.
-    private func portChanges(for rules: RuntimeRules, alternatives: [String], closed: UInt16?) throws(FirewallError)
+    private func portChanges(for rules: RuntimeRules, uplink: String, alternatives: [String], closed: UInt16?)
+        throws(FirewallError)
         -> [[String]]
     {
         var open: [String: [UInt16]] = [:]
@@ -123,7 +124,7 @@ struct FirewalldZones {
             open[name] = rules.opensUnderlay ? rules.ports : rules.pathPorts
         }
         open = open.filter { zones[$0.key]?.target == "default" }
-        if rules.opensUnderlay { open[try zone(of: rules.underlay)] = rules.ports }
+        if rules.opensUnderlay { open[uplink] = rules.ports }
         return zones.sorted { $0.key < $1.key }.flatMap { name, zone -> [[String]] in
             let wanted = (open[name] ?? []).map(rules.richRule)
             let present = zone.ownRules.map(\.text)
@@ -262,17 +263,20 @@ struct FirewalldKeeper {
         let changes = try zones.changes(
             for: services, alternatives: interfaces.alternatives, closed: clientPort,
             bindsDevices: zones.hasOwnZone || !awaitsIPv6)
-        if !changes.isEmpty { hasCheckedPermanent = false }
         for change in changes { try FirewalldZones.run(change) }
         clientPort = plan.runtimes.clientPort
+        // The permanent configuration waits for the check that these changes cause, so it does not delay the start.
+        guard changes.isEmpty else {
+            hasCheckedPermanent = false
+            return true
+        }
         if !hasCheckedPermanent {
-            for change in try FirewalldZones.read(permanent: true).permanentChanges(for: plan.runtimes) {
-                try FirewalldZones.run(change, permanent: true)
-            }
+            let saved = try FirewalldZones.read(permanent: true)
+            for change in saved.permanentChanges(for: plan.runtimes) { try FirewalldZones.run(change, permanent: true) }
             hasCheckedPermanent = true
         }
-        if changes.isEmpty { kept = table.map { (services, interfaces.alternatives, $0) } }
-        return !changes.isEmpty
+        kept = table.map { (services, interfaces.alternatives, $0) }
+        return false
     }
 }
 

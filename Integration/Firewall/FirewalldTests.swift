@@ -85,6 +85,8 @@ extension Integration {
                 firewall-cmd --runtime-to-permanent
                 firewall-cmd --zone=public --add-service=http
                 """)
+            let guest = try hq.addNetwork(1)
+            try server.run("firewall-cmd --zone=trusted --add-interface=br-1")
             let ticker = try BackgroundProcess(
                 hq.namespace.inside(["socat", "TCP-LISTEN:9101", "SYSTEM:while echo tick; do sleep 0.1; done"]),
                 log: "\(hq.folder)/ticker")
@@ -95,6 +97,7 @@ extension Integration {
             try await expect([22, 80])
             try await server.waitUntil(prints: "ACCEPT", "firewall-cmd --permanent --zone=via-felt --get-target")
             try await stream.finishWithoutLoss()
+            try await guest.expectAnswer(["5432"], from: "\(env.gateway)", 5_432)
             #expect(try server.run("firewall-cmd --zone=public --list-services").contains("http"))
 
             // The reload forgets http.

@@ -32,12 +32,12 @@ import Testing
         #expect(changes.contains("--remove-source=10.244.0.0/16") == own.isEmpty)
     }
 
-    @Test(arguments: ["", ownZone]) func `the refusals are in place before a device joins the zone`(zone: String) throws
-    {
+    @Test(arguments: ["", ownZone])
+    func `a device joins trusted after the refusals, and the own zone at once`(zone: String) throws {
         let changes = try changes(zone)
         let binding = try #require(changes.firstIndex(of: "--change-interface=flannel.1"))
         #expect(changes[binding - 1] == (zone.isEmpty ? "--zone=trusted" : "--zone=via-felt"))
-        #expect(changes[..<binding].count { $0.hasSuffix("reject") } == 2)
+        #expect(changes[..<binding].count { $0.hasSuffix("reject") } == (zone.isEmpty ? 2 : 0))
     }
 
     @Test(

@@ -17,6 +17,8 @@ struct FirewalldZones {
         var offers: [String] = []
         var ownRules: [RichRule] = []
         var ownersRules: [RichRule] = []
+        /// The networks behind the zone's interfaces. Read only for `trusted`, while the cluster is there.
+        var routed: [AnyIPBlock] = []
 
         var networks: [AnyIPBlock] { sources.compactMap { try? AnyIPBlock(parsing: $0) } }
     }
@@ -24,6 +26,7 @@ struct FirewalldZones {
     /// The zone of all Felt networks. firewalld tries overlapping sources in the order of their zones' names, so this
     /// name follows `trusted`.
     static let ownZone = "via-felt"
+    private static let maxRouted = 512
     private static let lastRule = #"rule priority="32767" reject"#
 
     private var zones: [String: Zone] = [:]
@@ -47,6 +50,15 @@ struct FirewalldZones {
 
     static func read(permanent: Bool = false) throws(FirewallError) -> FirewalldZones {
         try FirewalldZones(listing: run(["--list-all-zones"], permanent: permanent))
+    }
+
+    /// Finds the networks behind the owner's interfaces in `trusted`, because a rich rule cannot name an interface.
+    mutating func readTrustedRoutes() {
+        guard !hasOwnZone, var netlink = try? NetlinkSocket(), let links = try? netlink.links() else { return }
+        let indexes = Set(links.filter { self["trusted"].interfaces.contains($0.name) }.map(\.index))
+        let routes = try? netlink.allRoutes { indexes.contains($0.interfaceIndex) && $0.destination.prefixLength > 1 }
+        let networks = Set((routes ?? []).map(\.destination)).filter { $0.base.v6?.isLinkLocal != true }
+        zones["trusted"]?.routed = Array(networks.sorted().prefix(Self.maxRouted))
     }
 
     @discardableResult fileprivate static func run(_ arguments: [String], permanent: Bool = false)
@@ -76,10 +88,12 @@ struct FirewalldZones {
         if let source = rules.zoneSource, !self[home].networks.contains(source) {
             bindings.append("--\(self[other].networks.contains(source) ? "change" : "add")-source=\(source)")
         }
-        // The rules come before the packets that they judge, and go after them.
+        // In `trusted`, the rules come before the packets that they judge. The own zone refuses by itself, so its
+        // containers need not wait for them after a reload.
+        let adding = Self.commands("add", wanted.filter { !present.contains($0) }, in: home)
+        let binding = bindings.map { ["--zone=\(home)", $0] }
         var changes = try portChanges(for: rules, uplink: uplink, alternatives: alternatives, closed: closed)
-        changes += Self.commands("add", wanted.filter { !present.contains($0) }, in: home)
-        changes += bindings.map { ["--zone=\(home)", $0] }
+        changes += hasOwnZone ? binding + adding : adding + binding
         for name in [home, other] {
             changes += previousSources(of: rules, in: name).map { ["--zone=\(name)", "--remove-source=\($0)"] }
         }
@@ -257,7 +271,8 @@ struct FirewalldKeeper {
             return false
         }
         kept = nil
-        let zones = try FirewalldZones.read()
+        var zones = try FirewalldZones.read()
+        zones.readTrustedRoutes()
         // In `trusted`, a device would be open to IPv6 until that family has its rules.
         let awaitsIPv6 = plan.network.family == .v4 && plan.forIPv6?.runtimes.devices.isEmpty == false
         let changes = try zones.changes(

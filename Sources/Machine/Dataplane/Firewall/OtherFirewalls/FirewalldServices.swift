@@ -50,8 +50,10 @@ struct FirewalldServices: Equatable {
         let probes = [icmp] + rules.ports.map { "port port=\"\($0)\" protocol=\"udp\" " }
         var open = [rules.ownSubnet?.asSource].compactMap(\.self) + cluster.flatMap { way in probes.map { way + $0 } }
         if isInTrusted {
-            // The zone's other sources, such as podman's networks, keep their way to the subnet.
-            let others = trusted.networks.filter { $0.family == rules.network.family && !$0.overlaps(rules.network) }
+            // The zone's other sources and interfaces, such as podman's and Incus's, keep their way to the subnet.
+            let others = Set(trusted.networks + trusted.routed).sorted().filter {
+                $0.family == rules.network.family && !$0.overlaps(rules.network)
+            }
             open += others.map { $0.asSource + here }
         }
         var result = open.map { rule(Priority.felt, $0 + "accept") }

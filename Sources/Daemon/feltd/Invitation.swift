@@ -71,7 +71,8 @@ struct Invitation {
                 }
                 return
                     "no machine of the cluster answers at \((status.seeds ?? []).map(\.description).joined(separator: ", ")); "
-                    + "open that UDP port, or add a member's address with --join ADDRESS."
+                    + "open that UDP port, or add a member's address with --join ADDRESS. "
+                    + "If the cluster's key has changed, as after a ban, get a new token."
             }
             // Machines in different networks may share some addresses.
             if joins.count == 1, let token, Set(given.seeds).isSubset(of: token.seeds) {

@@ -51,7 +51,9 @@ extension Integration {
             #expect(try near.namespace.shell("nft list table inet felt-names").output.contains("notrack"))
             let hooks = try near.namespace.shell("nft list chains").output.matches(of: /type filter hook (\w+)/)
             #expect(
-                hooks.map(\.1).sorted() == ["input", "input", "output", "postrouting", "prerouting", "prerouting"],
+                hooks.map(\.1).sorted() == [
+                    "forward", "input", "input", "output", "postrouting", "prerouting", "prerouting",
+                ],
                 "each of these base chains costs every packet time")
             #expect(try !far.namespace.run("nft", "list", "tables").output.contains("names"))
             for words in [["ping", "db"], ["ping", "db.felt.internal"], ["trace", "db.n2"]] {

@@ -95,6 +95,7 @@ extension Integration {
                 $0.backend = .auto
                 $0.extra = flags
             }
+            one.options.extra += ["--allow-from", "172.16.0.0/12"]
             try await lab.nodes.bringUp()
             let pod = try other.addPod()
             try await waitRouted(one, other, over: "eth0")

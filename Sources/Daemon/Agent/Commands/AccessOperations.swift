@@ -262,6 +262,9 @@ struct AccessOperations: Sendable {
         if rule != .everything, proposal.roster?.rules.contains(.everything) == true {
             result.notes.append(
                 "`allow all all` still lets everything through; end that with: leasectl allow all all --remove")
+            if !isRemoval, rule.to.container == nil {
+                result.notes.append("on a machine with firewalld, this rule also opens the machine's own ports")
+            }
         }
         proposal.result = result
         return proposal.decision

@@ -27,7 +27,8 @@ struct FirewalldZones {
     /// name follows `trusted`.
     static let ownZone = "via-felt"
     private static let maxRouted = 512
-    private static let lastRule = #"rule priority="32767" reject"#
+    /// Closes the zone after a reload, until feltd has added its rules. It drops, so that TCP tries again.
+    private static let lastRule = #"rule priority="32767" drop"#
 
     private var zones: [String: Zone] = [:]
     private subscript(name: String) -> Zone { zones[name] ?? Zone() }
@@ -88,7 +89,7 @@ struct FirewalldZones {
         if let source = rules.zoneSource, !self[home].networks.contains(source) {
             bindings.append("--\(self[other].networks.contains(source) ? "change" : "add")-source=\(source)")
         }
-        // In `trusted`, the rules come before the packets that they judge. The own zone refuses by itself, so its
+        // In `trusted`, the rules come before the packets that they judge. The own zone is closed by itself, so its
         // containers need not wait for them after a reload.
         let adding = Self.commands("add", wanted.filter { !present.contains($0) }, in: home)
         let binding = bindings.map { ["--zone=\(home)", $0] }

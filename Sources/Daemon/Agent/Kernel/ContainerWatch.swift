@@ -3,7 +3,6 @@ internal import ControlAPI
 internal import Dataplane
 internal import Glibc
 internal import Inspection
-internal import POSIX
 
 /// Tells the filter the addresses of the containers that are on Felt's network and on another one. The runtimes'
 /// watchers report them in names.d, with --no-names too.
@@ -20,7 +19,6 @@ struct ContainerWatch {
 
     /// Reads the reports before it returns, so that a restart cuts no container off. A thread then follows them.
     static func start(_ files: NameFiles, for members: MemberSets) {
-        try? Files.makeDirectories(files.sources)
         var first = ContainerWatch(files)
         members.admit(containers: first.read())
         Threads.start {
@@ -43,7 +41,8 @@ struct ContainerWatch {
         return addresses
     }
 
-    /// No event tells that a watcher has ended, so the thread looks every second while that would matter.
+    /// No event tells that the folder has appeared, or that a watcher has ended. So the thread looks every second while
+    /// that would matter.
     private func sleep() {
         var waited = pollfd(fd: watch?.number ?? -1, events: Int16(POLLIN), revents: 0)
         poll(&waited, 1, watch == nil || !addresses.isEmpty ? 1_000 : -1)

@@ -75,6 +75,8 @@ final class NameWorker: Sendable {
         own: NodeID, log: Logger, restore: @escaping @Sendable ([SignedDocument]) async -> Void,
         publish: @escaping @Sendable () async -> Void, readdress: @escaping @Sendable () async -> Void = {}
     ) {
+        // A script may write there as soon as feltd is ready. The thread reports a failure.
+        try? Files.makeDirectories(files.sources)
         Threads.start { [self] in
             guard isEnabled else {
                 Task { await publish() }

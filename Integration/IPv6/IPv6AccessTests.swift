@@ -52,7 +52,8 @@ extension Integration {
             try node.namespace.shell("nft flush ruleset; sysctl net.ipv6.conf.all.forwarding=1")
             try await node.bringUp()
             try former.stop(SIGKILL)
-            try node.leasectl.must("node", "ban", former.name, "--force")
+            // The ban holds, but the rotation cannot finish while a member is off.
+            #expect(try node.leasectl.run("node", "ban", former.name, "--force").status == .exited(5))
             try await waitUntil("the ban counts", node.namespace.ip("route show proto 70").lines) { $0.count == 1 }
             try await expect(["member", "allowed", "out"])
             try node.stop()

@@ -21,7 +21,12 @@ extension Node {
     /// The lines of `status` about dropped networks. Empty without that warning.
     fileprivate func droppedWarning() throws -> String {
         guard try codes().contains("other-network-dropped") else { return "" }
-        return try leasectl.must("status").output
+        return try leasectl.run("status").output
+    }
+
+    /// feltd reuses a survey without problems for a moment, so the warning may come late.
+    fileprivate func waitForWarning(with text: String) async throws {
+        try await waitUntil("status prints \(text)", droppedWarning()) { $0.contains(text) }
     }
 }
 
@@ -81,8 +86,8 @@ extension Integration {
             try await expect(open, of: letters, at: boxes)
             // The answers of a container with a published port.
             try await far.namespace.reaches("\(subnet.base.advanced(by: 1))")
-            let warning = try node.leasectl.run("status").output
-            #expect(warning.contains("172.18.1.2 on br-1"))
+            try await node.waitForWarning(with: "172.18.1.2 on br-1")
+            let warning = try node.droppedWarning()
             #expect(warning.contains("--allow-from 172.18.1.0/24 --allow-from 172.18.2.0/24 --allow-from fd18:1::/64"))
             #expect(warning.contains("systemctl enable --now felt-names@docker"))
 
@@ -90,7 +95,8 @@ extension Integration {
             try await node.restart()
             try await web.reaches(far6)
             try await expect(open.union(["far", "far, IPv6", "far machine"]), of: letters, at: boxes)
-            let rest = try node.leasectl.run("status").output
+            try await node.waitForWarning(with: "172.18.2.2 on br-2")
+            let rest = try node.droppedWarning()
             #expect(!rest.contains("on br-1"))
             #expect(rest.contains("--allow-from 172.18.1.0/24 --allow-from fd18:1::/64 --allow-from 172.18.2.0/24"))
         }
@@ -233,13 +239,13 @@ extension Integration {
             bound.source = try await runtime.address(of: "both")
 
             try await expect([], of: [letter("both")])
-            #expect(try node.droppedWarning().contains("systemctl enable --now felt-names@\(kind)"))
+            try await node.waitForWarning(with: "systemctl enable --now felt-names@\(kind)")
             var watcher = try runtime.watchNames()
             try await expect(["both", "bound"], of: [letter("both"), bound])
             #expect(try node.droppedWarning() == "")
             try await expect([], of: [letter("web")])
             let network = kind == .docker ? "172.17.0.0/16" : "10.88.0.0/16"
-            #expect(try node.droppedWarning().contains("feltd up --allow-from \(network)"))
+            try await node.waitForWarning(with: "feltd up --allow-from \(network)")
 
             let ping = try BackgroundProcess(
                 try runtime.inside("both") + ["stdbuf", "-oL", "ping", "-O", "-n", "-i", "0.02", far.address],

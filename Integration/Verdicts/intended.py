@@ -16,6 +16,8 @@ ONLY_BRIDGED = "meta pkttype set other"
 # The packets that are no answers.
 CALLS = ["ct state invalid,untracked", "ct state new,established ct direction original"]
 IS_VXLAN = "udp dport 8472 @th,96,24 1"
+# The ethertype and the start of the destination within VXLAN, for IPv4 and IPv6. Members drop other ethertypes.
+FOR_CLUSTER = ["@th,224,16 0x0800 @th,368,16 0x0af4", "@th,224,16 0x86dd @th,432,48 0xfd0000000000"]
 # Both priorities lie just before those of Felt's filter.
 HOOKS = {
     "prerouting": "prerouting priority dstnat - 11",
@@ -86,7 +88,8 @@ def other_networks(setup: Setup, family: Family) -> list[Rule]:
     sender += "".join(f" {ip} saddr != {block}" for block in admitted)
     targets = [("other_network", f"{ip} daddr {block}") for block in (family.peers, *tunnelled(setup, family))]
     if family is IPV4 and setup.has_vxlan:
-        targets.append(("own_vxlan", f"{IS_VXLAN} ip saddr != {MEMBERS} ip daddr {MEMBERS}"))
+        inner = FOR_CLUSTER if setup.has_ipv6 else FOR_CLUSTER[:1]
+        targets += [("own_vxlan", f"{IS_VXLAN} ip saddr != {MEMBERS} {packet}") for packet in inner]
     calls = [CALLS[0], f"{CALLS[1]} ct status & dnat == 0"]
     return [
         Rule(change, "forward", f"{sender} {target} {call}", OUTSIDER) for change, target in targets for call in calls

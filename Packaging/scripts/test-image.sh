@@ -676,7 +676,7 @@ part_boot() {
     expect_guarded "a restart of Docker without feltd"
     start_feltd
 
-    # The rules for a boot must not replace those that feltd has left.
+    # The rules for a boot must not replace the rules that feltd has left.
     on 1 'docker stop felt >/dev/null; systemctl restart docker'
     until_true reaches web2 2
     start_feltd

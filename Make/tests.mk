@@ -87,7 +87,7 @@ old-docker-test: test-deps build build-tests
 	mkdir -p .build/old-docker
 	ln -sf /usr/sbin/dockerd $(CURDIR)/.build/docker/bin/docker-compose .build/old-docker/
 	FELT_RUNTIME_KIND=docker FELT_RUNTIMES=$(CURDIR)/.build/old-docker $(call TESTS,test-all,/RuntimeTests /ComposeTests \
-	    /DockerSurpriseTests /NameWatcherTests /AccessTests /Firewall\w*Tests /DeviceRuntimeTests)
+	    /DockerSurpriseTests /NameWatcherTests /AccessTests /Firewall\w*Tests /DeviceRuntimeTests /SecondNetwork)
 
 # Real applications through a power cut, with Debian's Docker and with Docker 28, and Kubernetes with its pods on Felt.
 # Also the guide's recipes, and all tests of runtimes with the newest podman.
@@ -135,7 +135,7 @@ oldest-programs-test: JOBS ?= 3
 oldest-programs-test: test-deps build build-tests
 	Integration/Containers/unpack-oldest .build/oldest
 	FELT_RUNTIMES=$(CURDIR)/.build/oldest/bin $(call TESTS,integration-test test-all,/FilterTests /AllowRuleTests \
-	    /Name\w*Tests /CNITests /RuntimeTests /AccessTests /Firewall\w*Tests /Device\w*Tests)
+	    /Name\w*Tests /CNITests /RuntimeTests /AccessTests /Firewall\w*Tests /Device\w*Tests /SecondNetwork)
 
 # $(call WITH_NFT,FOLDER) has the tests use the nft and iptables in that folder of .build.
 WITH_NFT = FELT_RUNTIMES=$(CURDIR)/.build/$(1)/bin PATH="$(CURDIR)/.build/$(1)/bin:$$PATH"

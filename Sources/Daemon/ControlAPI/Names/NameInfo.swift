@@ -138,6 +138,10 @@ package struct NamesStatus: Codable, Hashable, Sendable {
     package var isAtFault: Bool?
     /// The names that Compose services share with containers outside their projects. Nil if there are none.
     package var shared: [SharedName]?
+    /// Why names that clients have recently asked for had no answer, a sentence each. Nil if there are none.
+    package var refused: [String]?
+    /// Why machines' names have no answer, a sentence each. Nil if there are none.
+    package var disputed: [String]?
 
     package init(suffix: String, port: UInt16) {
         self.suffix = suffix

@@ -112,6 +112,9 @@ extension Problem {
     package static let clockUnset = Problem(
         "clock-unset", .doctor(.harmless), "has a wall clock that is before 2020",
         fix: .run("timedatectl set-ntp true", note: "without Internet: timedatectl set-time 'YYYY-MM-DD HH:MM'"))
+    package static let alertsOff = Problem(
+        "alerts-off", .doctor(.harmless), "has settings for alerts, but their unit is not enabled",
+        fix: .byHand("enable `felt-alert`, or remove its settings"))
     package static let programTooOld = Problem(
         "program-too-old", .doctor(.needsRuntime),
         "has a kernel, nft, systemd or runtime that is older than Felt needs", fix: .byHand("upgrade it"))
@@ -410,6 +413,14 @@ extension Problem {
         "has an allow rule whose name covers a Compose service and a container outside its project",
         fix: .byHand("rename one of the two, or write the rule for a name that only one has, such as PROJECT-SERVICE"),
         hasCheck: false)
+    package static let namesAmbiguous = Problem(
+        "names-ambiguous", .report(59, .warning),
+        "was asked for a name that unrelated containers have, and gave no answer",
+        fix: .byHand("use NAME.MACHINE; rename one container; label replicas with `felt.shared=true`"), hasCheck: false)
+    package static let namesDisputed = Problem(
+        "names-disputed", .report(60, .warning),
+        "calls itself by another machine's listed name, so that name has no answer",
+        fix: .byHand("run `leasectl node accept-names` on the admin, or restore the names"), hasCheck: false)
     package static let namesLabelShared = Problem(
         "names-label-shared", .doctor(.harmless), "knows two machines whose names are equal up to the first dot",
         fix: .byHand("rename one"))
@@ -485,6 +496,6 @@ extension Problem {
         .guestSuspended, .clientOutdated, .deviceSilent, .deviceMoved, .deviceUnforwarded, .guestAddressTaken,
         .deviceBlocked, .overBudget,
         .namesServiceShared, .composePoolCovered, .containersDisconnected, .networkMTU, .networkMasquerade,
-        .otherNetworkDropped,
+        .otherNetworkDropped, .namesAmbiguous, .namesDisputed, .alertsOff,
     ]
 }

@@ -54,7 +54,8 @@ package enum Detectors {
         accessWaiting, split, gossipVersion, notSparing, overBudget,
         guestsUnserved, guestSuspended, clientOutdated, deviceMoved, deviceUnforwarded, deviceSilent, namesNotDiverted,
         namesSkipped, names, namesServiceShared, composePoolCovered, settingFatal, checksumErrors,
-        containersDisconnected, networkMTU, networkMasquerade, unencrypted, otherNetworkDropped,
+        containersDisconnected, networkMTU, networkMasquerade, unencrypted, otherNetworkDropped, namesAmbiguous,
+        namesDisputed,
     ]
 
     // MARK: Membership
@@ -253,6 +254,8 @@ package enum Detectors {
     package static let names = Detector(.names, all: { skippedNames($0, isAtFault: false) })
     package static let namesServiceShared = Detector(.namesServiceShared, all: { $0.status?.names?.shared })
         .reported { name, _ in name.isInRule }
+    package static let namesAmbiguous = Detector(.namesAmbiguous, all: { $0.status?.names?.refused })
+    package static let namesDisputed = Detector(.namesDisputed, all: { $0.status?.names?.disputed })
 
     private static func diversionProblem(_ facts: MachineFacts) -> String? {
         facts.status?.names?.diversionProblem

@@ -18,6 +18,8 @@ package enum AccessChange: Sendable {
     /// Drops the last known addresses of a removed machine.
     case forgetAddresses(NodeID)
     case groups(NodeID, [String])
+    /// Lists machines under these names, which other machines may have had.
+    case names([NodeID: String])
     /// Gives a machine the groups and rules of the machine that it replaces.
     case replace(NodeID, with: NodeID)
     case allow(AllowRule)
@@ -102,6 +104,7 @@ struct RosterDraft {
         case .groups(let node, let groups):
             try listMember(node)
             setGroups(of: node, groups)
+        case .names(let names): try rename(names)
         case .replace(let old, let new): try replace(old, with: new)
         case .allow(let rule): try allow([rule])
         case .disallow(let rule): try disallow(rule)
@@ -170,6 +173,18 @@ struct RosterDraft {
     /// Names a listed machine that has no name because its record is unknown here.
     mutating func name(_ node: NodeID, _ name: String) {
         if roster.machines[node]?.name.isEmpty == true { roster.machines[node]?.name = name }
+    }
+
+    private mutating func rename(_ names: [NodeID: String]) throws(AccessError) {
+        for (node, name) in names {
+            try listMember(node)
+            roster.machines[node]?.rename(to: name)
+        }
+        // A former name must no longer lead to its former machine.
+        let taken = Set(names.values.map { $0.lowercased() })
+        for node in roster.machines.keys {
+            roster.machines[node]?.formerNames.removeAll { taken.contains($0.lowercased()) }
+        }
     }
 
     private mutating func approve(_ node: NodeID, replacing previous: NodeID?) throws(AccessError) {

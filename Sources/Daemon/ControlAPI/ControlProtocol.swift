@@ -84,6 +84,7 @@ package enum ControlMethods {
         "nodeRemove", without: "groups", "replace", "undoRemoval")
     package static let nodeGroups = ControlMethod<MachineRequest, AccessResult>(
         "nodeGroups", without: "recoveryCode", "local", "replace", "undoRemoval", "force")
+    package static let nodeAcceptNames = ControlMethod<MachineList, AccessResult>("nodeAcceptNames")
     package static let allow = ControlMethod<RuleRequest, AccessResult>("allow")
     package static let accessApply = ControlMethod<AccessFileRequest, AccessResult>("accessApply")
     package static let accessExport = ControlMethod<NoParameters, AccessExport>("accessExport")

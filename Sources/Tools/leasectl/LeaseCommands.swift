@@ -199,9 +199,10 @@ struct Revoke: ParsableCommand {
 
 struct NodeCommand: ParsableCommand {
     static let configuration = CommandConfiguration(
-        commandName: "node", abstract: "Replace, forget, ban, remove, approve or group a machine.",
+        commandName: "node", abstract: "Replace, forget, ban, remove, approve or group a machine, or accept its name.",
         subcommands: [
             ReplaceNode.self, ForgetNode.self, NodeBan.self, RemoveNode.self, ApproveNode.self, NodeGroups.self,
+            AcceptNames.self,
         ])
 }
 

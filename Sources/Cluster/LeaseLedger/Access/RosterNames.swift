@@ -30,8 +30,17 @@ package struct RosterNames: Sendable {
 
     /// Returns the machines whose DNS label collides with this name's. Empty if `node` is one of them.
     package func collidingMachines(for name: String, of node: NodeID) -> Set<NodeID> {
-        let owners = listedByLabel[Self.label(of: name)] ?? []
+        let owners = sharingLabel(with: name)
         return owners.contains(node) ? [] : owners
+    }
+
+    /// Returns the machines that are listed with this name's DNS label.
+    package func sharingLabel(with name: String) -> Set<NodeID> { listedByLabel[Self.label(of: name)] ?? [] }
+
+    /// Whether the machine's containers would take the DNS names of another machine's or of a group's with this name.
+    package func isTaken(_ name: String, for node: NodeID) -> Bool {
+        let owners = sharingLabel(with: name)
+        return !owners.contains(node) && (!owners.isEmpty || isGroup(Self.label(of: name)))
     }
 
     /// Returns a name's DNS label for comparison. Names with the same `NameLabel` have the same label here.
@@ -41,14 +50,18 @@ package struct RosterNames: Sendable {
 
     package func isGroup(_ name: String) -> Bool { groups.contains(name.lowercased()) }
 
+    /// Whether the name has a meaning in allow rules, or would hide a group in DNS.
+    package func isReserved(_ name: String) -> Bool {
+        isGroup(Self.label(of: name)) || ["all", "self"].contains(name.lowercased())
+    }
+
     /// Whether a machine may take the name: it or its predecessor has had it, or the name is not otherwise in use, not
     /// even in DNS.
     package func isFree(_ name: String, for node: NodeID) -> Bool {
         if listed(name).contains(node) { return true }
         let isInherited = successorsByName[name.lowercased()]?.contains(node) == true
         let isUnused = removed(name).isEmpty && collidingMachines(for: name, of: node).isEmpty
-        return listed(name).isEmpty && (isUnused || isInherited) && !isGroup(name)
-            && !["all", "self"].contains(name.lowercased())
+        return listed(name).isEmpty && (isUnused || isInherited) && !isReserved(name)
     }
 }
 

@@ -66,6 +66,7 @@ struct ControlHandlers: Sendable {
         on(ControlMethods.nodeApprove) { try AccessOperations(view: $0).approve($1) }
         on(ControlMethods.nodeRemove) { try AccessOperations(view: $0).remove($1) }
         on(ControlMethods.nodeGroups) { try AccessOperations(view: $0).setGroups($1) }
+        on(ControlMethods.nodeAcceptNames) { try AccessOperations(view: $0).acceptNames($1) }
         on(ControlMethods.allow) { try AccessOperations(view: $0).allow($1) }
         on(ControlMethods.accessApply) { try AccessFileOperations(view: $0).apply($1) }
         on(ControlMethods.deviceAdd) { try GuestOperations(view: $0).add($1) }

@@ -262,6 +262,16 @@ package struct InvitationChoice: Codable, Hashable, Sendable {
     }
 }
 
+package struct MachineList: Codable, Hashable, Sendable {
+    package var nodes: [String]
+    package var dryRun: Bool?
+
+    package init(nodes: [String], dryRun: Bool?) {
+        self.nodes = nodes
+        self.dryRun = dryRun
+    }
+}
+
 package struct MachineRequest: Codable, Hashable, Sendable {
     package var node: String
     package var groups: [String]?

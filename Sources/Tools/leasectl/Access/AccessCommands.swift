@@ -279,6 +279,24 @@ struct NodeGroups: ParsableCommand {
     }
 }
 
+struct AcceptNames: ParsableCommand {
+    static let configuration = CommandConfiguration(
+        commandName: "accept-names", abstract: "Let machines have names that other machines had before.",
+        discussion: """
+            Lists each machine under the name that it gives itself, for example after two machines have swapped their \
+            names. DNS follows. Subnets, groups and rules stay with the machines.
+
+            Example: leasectl node accept-names 3f2a91c0 b07d55e1
+            """)
+    @OptionGroup var operation: OperationOptions
+    @Argument(help: ArgumentHelp("The machines, by their IDs.", valueName: "node"), completion: Completion.nodes)
+    var nodes: [String]
+
+    func run() throws {
+        try operation.run(ControlMethods.nodeAcceptNames, MachineList(nodes: nodes, dryRun: operation.dryRun))
+    }
+}
+
 struct Allow: ParsableCommand {
     static let configuration = CommandConfiguration(
         commandName: "allow",

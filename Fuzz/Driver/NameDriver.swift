@@ -7,6 +7,7 @@ internal import Names
 enum NameDriver {
     static func run(_ bytes: [UInt8]) {
         if let document = try? SignedDocument(encoded: bytes) { precondition(bytes.starts(with: document.encoded)) }
+        if let snapshot = NameSnapshot(encoded: bytes) { precondition(NameSnapshot(encoded: snapshot.encoded) != nil) }
         let (subnets, text) = (
             ["10.244.7.0/24", "fd00:0:0:7::/64"].compactMap { try? AnyIPBlock(parsing: $0) },
             String(decoding: bytes, as: UTF8.self)
@@ -20,8 +21,8 @@ enum NameDriver {
         for body in [own.encoded, bytes] {
             let list = SignedDocument(DocumentID(.names, author: node), generation: 1, counter: 1, body: body) { _ in []
             }
-            _ = directory.update([node: .init(list: list, name: String(text.suffix(8)), subnets: subnets, isLive: true)]
-            )
+            _ = directory.update(
+                [node: .init(list: list, name: String(text.suffix(8)), subnets: subnets, isLive: true)], at: .zero)
             for line in directory.hosts(of: node, suffix: "felt.internal").values.flatMap({ $0.split(separator: "\n") })
             {
                 precondition(

@@ -5,9 +5,10 @@ package import LeaseLedger
 /// Decides with which addresses this machine answers each name, from the lists of all machines.
 ///
 /// `NAME` resolves to the containers on live machines, or to those on machines that are down if there are none.
-/// Likewise it resolves to a lost device only if no live machine has a reachable address for the name. `NAME.MACHINE`
-/// follows the same rules among the machines with that label. If there are too many addresses for one answer, this
-/// machine's own come first, then a sample that differs between machines and does not change by itself.
+/// Likewise it resolves to a lost device only if no live machine has a reachable address for the name. If several
+/// machines remain, a `NameChoice` decides. `NAME.MACHINE` and `NAME.GROUP` follow the same rules among the machines
+/// with that label. If there are too many addresses for one answer, this machine's own come first, then a sample that
+/// differs between machines and does not change by itself.
 package struct NameDirectory: Sendable {
     /// A machine that has published a list.
     package struct Machine: Equatable, Sendable {
@@ -16,6 +17,10 @@ package struct NameDirectory: Sendable {
         /// The subnets that are routed to it.
         package var subnets: [AnyIPBlock]
         package var isLive: Bool
+        /// Whether it is silent, and has not said that it stops.
+        package var isInDoubt = false
+        /// Its groups, without those that have a machine's name.
+        package var groups: [NameLabel] = []
 
         package init(list: SignedDocument, name: String, subnets: [AnyIPBlock], isLive: Bool) {
             self.list = list
@@ -23,6 +28,8 @@ package struct NameDirectory: Sendable {
             self.subnets = subnets
             self.isLive = isLive
         }
+
+        fileprivate var isHeard: Bool { isLive && !isInDoubt }
     }
 
     /// The names of one machine that this directory uses.
@@ -31,10 +38,28 @@ package struct NameDirectory: Sendable {
         package let label: NameLabel?
         /// How many valid names its list has. The cluster's limit may leave fewer `entries`.
         fileprivate let published: Int
+        /// When the machine last fell silent, or was heard again.
+        fileprivate let turnedAt: Instant?
         package fileprivate(set) var entries: [NameList.Entry] = []
-        /// Two flags for each entry: whether it is in the answer for `NAME`, and whether it is in the answer for
-        /// `NAME.MACHINE`.
-        fileprivate var answers: [(short: Bool, full: Bool)] = []
+        /// For each entry, a bit for each of the `scopes` in whose answer it is.
+        fileprivate var answers: [UInt32] = []
+
+        /// The machine, its groups, and nil for the whole cluster. A reverse look-up gives the first with an answer.
+        package var scopes: [NameLabel?] {
+            let labels = [label].compactMap(\.self) + machine.groups.prefix(Roster.maxGroups)
+            return labels.map(Optional.some) + [nil]
+        }
+    }
+
+    /// An address that may be in the answer for a name.
+    private struct Candidate {
+        let node: NodeID
+        let entry: Int
+        let scope: Int
+        let family: IPFamily
+        let standing: Standing
+        let isReplica: Bool
+        let rank: UInt64
     }
 
     /// How likely an address is to answer, the best first.
@@ -48,15 +73,40 @@ package struct NameDirectory: Sendable {
     package static let maxAddresses = 16
     package static let maxIPv6Addresses = 10
 
+    /// How much later than another machine's list a list may arrive.
+    private static let listLag = Duration.seconds(1)
+    /// The time in which a machine that has failed becomes suspect, and a machine that has returned sends its list.
+    private static let contactLag = Duration.seconds(5)
+
     private let own: NodeID
     package private(set) var listings: [NodeID: Listing] = [:]
+    /// The choices for the names that may be ambiguous, or were so a short time ago.
+    package private(set) var choices: [ScopedName: NameChoice]
+    /// Nil before the first update.
+    private var machineNames: MachineNames?
+    /// See `MachineNames.owners`.
+    private var machineLabels: [NameLabel: Set<NodeID>] = [:]
 
-    package init(own: NodeID) { self.own = own }
+    /// - Parameter choices: those of an earlier instance.
+    package init(own: NodeID, choices: [ScopedName: NameChoice] = [:]) {
+        self.own = own
+        self.choices = choices
+    }
+
+    /// When `update` must be called even without a change.
+    package var nextDeadline: Instant? { choices.values.lazy.compactMap(\.contest?.holdEnd).min() }
+
+    /// The lists of the other machines, and the choices.
+    package var snapshot: NameSnapshot {
+        NameSnapshot(lists: listings.filter { $0.key != own }.map(\.value.machine.list), choices: choices)
+    }
 
     package var count: Int { listings.values.reduce(0) { $0 + $1.entries.count } }
 
-    /// The names of all containers, without machine and suffix.
-    package var labels: Set<NameLabel> { Set(listings.values.lazy.flatMap { $0.entries.lazy.map(\.label) }) }
+    /// Whether a machine has a container with its own name, which then gets the bare name.
+    package func isTaken(_ label: NameLabel) -> Bool {
+        machineLabels[label]?.contains { listings[$0]?.entries.contains { $0.label == label } == true } == true
+    }
 
     /// The reasons why names are left out, one sentence each.
     package var problems: [String] {
@@ -74,9 +124,20 @@ package struct NameDirectory: Sendable {
 
     /// Replaces the machines. Only the names of changed machines are decided again.
     /// - Returns: the machines whose `hosts` may differ now.
-    package mutating func update(_ machines: [NodeID: Machine]) -> Set<NodeID> {
+    package mutating func update(_ machines: [NodeID: Machine], names: MachineNames = MachineNames(), at now: Instant)
+        -> Set<NodeID>
+    {
+        let former = listings
         var changed: Set<NodeID> = []
-        var affected: Set<NameLabel> = []
+        var affected = Set(choices.lazy.filter { $0.value.contest?.holdEnd.map { $0 <= now } == true }.map(\.key.label))
+        if names != machineNames {
+            let owners = names.owners
+            if owners != machineLabels || machineNames == nil {
+                affected.formUnion(choices.keys.map(\.label) + listings.values.flatMap { $0.entries.map(\.label) })
+            }
+            machineNames = names
+            machineLabels = owners
+        }
         for (node, listing) in listings where machines[node] != listing.machine {
             affected.formUnion(listing.entries.lazy.map(\.label))
             listings[node] = nil
@@ -84,7 +145,10 @@ package struct NameDirectory: Sendable {
         }
         for (node, machine) in machines where listings[node] == nil {
             let published = NameList(encoded: machine.list.body, in: machine.subnets).entries.count
-            listings[node] = Listing(machine: machine, label: NameLabel(machine: machine.name), published: published)
+            let hasTurned = machine.isHeard != former[node]?.machine.isHeard ?? true
+            listings[node] = Listing(
+                machine: machine, label: NameLabel(machine: machine.name), published: published,
+                turnedAt: hasTurned ? now : former[node]?.turnedAt)
         }
         let share = share
         for (node, listing) in listings where listing.entries.count != min(listing.published, share) {
@@ -92,14 +156,14 @@ package struct NameDirectory: Sendable {
                 share)
             affected.formUnion((listing.entries + entries).lazy.map(\.label))
             listings[node]?.entries = Array(entries)
-            listings[node]?.answers = Array(repeating: (false, false), count: entries.count)
+            listings[node]?.answers = Array(repeating: 0, count: entries.count)
             changed.insert(node)
         }
-        for family in IPFamily.allCases
-        where !affected.isEmpty && machines.values.contains(where: { $0.subnets[family] != nil }) {
-            changed.formUnion(select(affected, in: family))
+        // A rival that no longer has the name may have left the cluster or the group.
+        for (name, choice) in choices where choice.contest?.rivals.isDisjoint(with: changed) == false {
+            affected.insert(name.label)
         }
-        return changed
+        return affected.isEmpty ? changed : changed.union(select(affected, after: former, at: now))
     }
 
     /// A machine's names in the format of hosts(5): a file for each eighth of its subnet that has any, named after
@@ -112,13 +176,13 @@ package struct NameDirectory: Sendable {
         guard let listing = listings[node] else { return [:] }
         let length = (listing.machine.subnets[.v4]?.prefixLength ?? 0) + 3
         var files: [String: String] = [:]
+        let scopes = listing.scopes
         for (entry, answers) in zip(listing.entries, listing.answers) {
-            var names = answers.short ? " \(entry.label).\(suffix)" : ""
-            if answers.full, let machine = listing.label {
-                // A reverse look-up gives the line's first name.
-                let fullName = "\(entry.label).\(machine).\(suffix)"
-                names = " \(fullName)" + names
-                if entry.hasSubdomains { names += " \(wildcard).\(fullName)" }
+            var names = ""
+            for (place, scope) in scopes.enumerated() where answers >> place & 1 == 1 {
+                let name = "\(ScopedName(entry.label, in: scope)).\(suffix)"
+                names += " \(name)"
+                if entry.hasSubdomains, scope != nil { names += " \(wildcard).\(name)" }
             }
             let file = Self.file(for: entry.address, length: min(length, 32))
             if !names.isEmpty { files[file, default: ""] += "\(entry.address)\(names)\n" }
@@ -146,48 +210,93 @@ package struct NameDirectory: Sendable {
         return .max
     }
 
-    /// Chooses the addresses for these names.
+    // MARK: Choosing
+
+    func isDisputed(_ label: NameLabel) -> Bool { machineLabels[label]?.isEmpty == true }
+
+    /// Whether the machine's containers may answer for a name of its scopes.
+    func admits(_ node: NodeID, to name: ScopedName) -> Bool {
+        if let scope = name.scope { return !isDisputed(scope) }
+        return machineLabels[name.label]?.contains(node) != false
+    }
+
+    /// Chooses the addresses for the names with these labels.
+    /// - Parameter former: the listings before the change.
     /// - Returns: the machines for which the choice has changed.
-    private mutating func select(_ labels: Set<NameLabel>, in family: IPFamily) -> Set<NodeID> {
-        let maxCount = family == .v4 ? Self.maxAddresses : Self.maxIPv6Addresses
+    private mutating func select(_ labels: Set<NameLabel>, after former: [NodeID: Listing], at now: Instant)
+        -> Set<NodeID>
+    {
+        var answers = listings.mapValues { listing in
+            zip(listing.entries, listing.answers).map { labels.contains($0.label) ? 0 : $1 }
+        }
+        let earlier = candidates(for: labels, in: former)
+        var current = candidates(for: labels, in: listings)
+        for name in choices.keys where labels.contains(name.label) && current[name] == nil { current[name] = [] }
+        for (name, all) in current {
+            let best = all.map(\.standing).min()
+            var chosen = all.filter { $0.standing == best }
+            let mayBeAmbiguous = all.contains { $0.node != all[0].node } && !all.allSatisfy(\.isReplica)
+            if mayBeAmbiguous || choices[name] != nil {
+                var choice = choices[name] ?? NameChoice(trusted: Set(earlier[name, default: []].map(\.node)))
+                let holders = NameChoice.Holders(
+                    machines: Set(chosen.map(\.node)), areReplicas: chosen.allSatisfy(\.isReplica),
+                    areDown: best == .down)
+                choice.update(holders, at: now) { mayReturn($0, to: name, contestedSince: $1, at: now) }
+                choices[name] = mayBeAmbiguous || choice.contest != nil ? choice : nil
+                let machines = choice.answer
+                chosen.removeAll { !machines.contains($0.node) }
+            }
+            chosen.sort { $0.rank < $1.rank }
+            for (family, limit) in [(IPFamily.v4, Self.maxAddresses), (.v6, Self.maxIPv6Addresses)] {
+                for candidate in chosen.filter({ $0.family == family }).prefix(limit) {
+                    answers[candidate.node]?[candidate.entry] |= 1 << candidate.scope
+                }
+            }
+        }
+        let changed = answers.filter { listings[$0.key]?.answers != $0.value }
+        for (node, new) in changed { listings[node]?.answers = new }
+        return Set(changed.keys)
+    }
+
+    private func candidates(for labels: Set<NameLabel>, in listings: [NodeID: Listing]) -> [ScopedName: [Candidate]] {
         let seed = UInt64(truncatingIfNeeded: own.bits >> 64)
-        // For each name, its best standing among the machines with each label.
-        var best: [NameLabel: [NameLabel?: Standing]] = [:]
-        var candidates: [(label: NameLabel, rank: UInt64, node: NodeID, place: Int, standing: Standing)] = []
+        var candidates: [ScopedName: [Candidate]] = [:]
         for (node, listing) in listings {
-            for (place, entry) in listing.entries.enumerated() where labels.contains(entry.label) {
+            let scopes = listing.scopes
+            for (index, entry) in listing.entries.enumerated() where labels.contains(entry.label) {
                 let standing: Standing = !listing.machine.isLive ? .down : entry.isLost ? .lost : .reached
-                let known = best[entry.label]?[listing.label] ?? .down
-                best[entry.label, default: [:]][listing.label] = min(known, standing)
-                guard entry.address.family == family else { continue }
                 let bits = entry.address.v6?.bits ?? UInt128(entry.address.v4?.bits ?? 0)
                 let tier: UInt64 = node == own ? 0 : 1
                 let rank = tier << 62 | Mixing.mix(seed ^ UInt64(truncatingIfNeeded: bits ^ bits >> 32)) >> 2
-                candidates.append((entry.label, rank, node, place, standing))
+                for (place, scope) in scopes.enumerated() {
+                    let name = ScopedName(entry.label, in: scope)
+                    guard admits(node, to: name) else { continue }
+                    // Adding a guest on a second machine is how it gets a second way.
+                    let candidate = Candidate(
+                        node: node, entry: index, scope: place, family: entry.address.family, standing: standing,
+                        isReplica: entry.isShared || entry.guest != nil, rank: rank)
+                    candidates[name, default: []].append(candidate)
+                }
             }
         }
-        candidates.sort { ($0.label.description, $0.standing, $0.rank) < ($1.label.description, $1.standing, $1.rank) }
+        return candidates
+    }
 
-        var changed: Set<NodeID> = []
-        var rest = candidates[...]
-        while let first = rest.first {
-            let group = rest.prefix { $0.label == first.label }
-            rest = rest.dropFirst(group.count)
-            let standings = best[first.label] ?? [:]
-            let bestOfAll = standings.values.min()
-            var counts: [NameLabel?: Int] = [:]
-            for (position, (_, _, node, place, standing)) in group.enumerated() {
-                let machine = listings[node]?.label
-                counts[machine, default: 0] += 1
-                let answers = (
-                    short: position < maxCount && standing == bestOfAll,
-                    full: counts[machine, default: 0] <= maxCount && standing == standings[machine]
-                )
-                guard let previous = listings[node]?.answers[place], previous != answers else { continue }
-                listings[node]?.answers[place] = answers
-                changed.insert(node)
-            }
+    /// Whether a name must wait for a machine that has lost it. It need not if the machine has left the cluster or the
+    /// group, or if the ambiguity was only late news of a move or a failover.
+    private func mayReturn(_ node: NodeID, to name: ScopedName, contestedSince began: Instant?, at now: Instant) -> Bool
+    {
+        // After a boot, this machine has no list until its containers run.
+        guard let listing = listings[node] else { return node == own }
+        guard !listing.machine.subnets.isEmpty, listing.scopes.contains(name.scope), admits(node, to: name) else {
+            return false
         }
-        return changed
+        guard let began else { return true }
+        let turnedAt = listing.turnedAt
+        guard listing.machine.isHeard else {
+            return began + (listing.machine.isInDoubt ? Self.contactLag : Self.listLag) <= turnedAt ?? began
+        }
+        let hasJustReturned = turnedAt.map { now < $0 + Self.contactLag } == true
+        return began + (hasJustReturned ? Self.contactLag : Self.listLag) <= now
     }
 }

@@ -38,8 +38,9 @@ package struct NameLabel: Hashable, Sendable, CustomStringConvertible {
 /// The names of one machine's containers. Each is encoded as: address · length 1 · label.
 ///
 /// A guest's name is followed by one with the label `!device` or `!client`, and that of a lost device also by `!lost`.
-/// `!stale` follows a name whose watcher has ended, and `!subdomains` one that has subdomains. Earlier releases skip
-/// these as malformed.
+/// `!stale` follows a name whose watcher has ended, `!subdomains` one that has subdomains, and `!shared` that of a
+/// replica. A reader skips the marks that it does not know. The list ends with a zero byte. Without it, as from 0.5.1,
+/// all names count as those of replicas.
 package struct NameList: Sendable {
     package struct Entry: Hashable, Sendable {
         package var label: NameLabel
@@ -52,6 +53,8 @@ package struct NameList: Sendable {
         package var isStale = false
         /// Whether every name below `NAME.MACHINE` has this address too.
         package var hasSubdomains = false
+        /// Whether the container is a replica, which shares the name with those on other machines.
+        package var isShared = false
 
         package init(label: NameLabel, address: AnyIPAddress, guest: GuestKind? = nil, isLost: Bool = false) {
             self.label = label
@@ -66,7 +69,7 @@ package struct NameList: Sendable {
         fileprivate var texts: [String] {
             [
                 label.description, guest?.mark, isLost ? NameList.lostMark : nil, isStale ? NameList.staleMark : nil,
-                hasSubdomains ? NameList.subdomainsMark : nil,
+                hasSubdomains ? NameList.subdomainsMark : nil, isShared ? NameList.sharedMark : nil,
             ].compactMap(\.self)
         }
         fileprivate var encodedLength: Int { texts.reduce(0) { $0 + 2 + address.family.bitWidth / 8 + $1.utf8.count } }
@@ -88,6 +91,8 @@ package struct NameList: Sendable {
     private static let lostMark = "!lost"
     private static let staleMark = "!stale"
     private static let subdomainsMark = "!subdomains"
+    private static let sharedMark = "!shared"
+    private static let endMark: UInt8 = 0
     /// The maximum length of an encoded list, in bytes.
     package static let maxEncodedBytes = DocumentKind.names.maxBodyBytes
     /// The most bad lines that are reported for one source.
@@ -96,9 +101,12 @@ package struct NameList: Sendable {
     package private(set) var entries: [Entry] = []
     /// The reasons why parts of the sources were left out, one sentence each.
     package private(set) var problems: [String] = []
+    /// Whether the sources could say which names are those of replicas. If not, all count as such.
+    package var marksReplicas = true
 
     /// Reads a peer's list. Skips repeated entries, malformed labels, and addresses outside the peer's subnet.
     package init(encoded: [UInt8], in subnets: [AnyIPBlock]) {
+        marksReplicas = encoded.last == Self.endMark
         var reader = ByteReader(encoded)
         var seen: Set<Entry> = []
         while let address = try? reader.address(), let length = try? reader.integer(UInt8.self),
@@ -110,10 +118,12 @@ package struct NameList: Sendable {
                 if mark == Self.lostMark { entries[last].isLost = true }
                 if mark == Self.staleMark { entries[last].isStale = true }
                 if mark == Self.subdomainsMark { entries[last].hasSubdomains = true }
+                if mark == Self.sharedMark { entries[last].isShared = true }
             }
             guard subnets[address.family]?.contains(address) == true, let label = NameLabel(exactly: bytes)
             else { continue }
-            let entry = Entry(label: label, address: address)
+            var entry = Entry(label: label, address: address)
+            entry.isShared = !marksReplicas
             if seen.insert(entry).inserted { entries.append(entry) }
         }
     }
@@ -129,7 +139,8 @@ package struct NameList: Sendable {
     ) {
         var seen = Set(guests.map(\.unmarked))
         var parser = LineParser(subnets: subnets, spelling: spelling)
-        var room = Self.maxEncodedBytes
+        var room = Self.maxEncodedBytes - 1
+        var replicas: [Entry] = []
         var wildcards: [Wildcard] = []
         for guest in guests where guest.encodedLength <= room {
             room -= guest.encodedLength
@@ -141,7 +152,9 @@ package struct NameList: Sendable {
             let lines = text.split(omittingEmptySubsequences: false, whereSeparator: \.isNewline)
             for (number, line) in zip(1..., lines) {
                 let (found, problem) = parser.parse(line)
-                if let problem {
+                let (isShared, labelProblem) = found.isEmpty ? (false, nil) : LineParser.sharing(in: line)
+                if isShared { replicas += found.map(\.unmarked) }
+                if let problem = problem ?? labelProblem {
                     faults += 1
                     if faults <= Self.maxProblems { problems.append("\(source), line \(number): \(problem)") }
                 }
@@ -168,8 +181,28 @@ package struct NameList: Sendable {
                         + "use fewer or shorter names")
             }
         }
-        addSubdomains(wildcards, room: room)
+        addSubdomains(wildcards, room: markReplicas(Set(replicas), room: room))
         entries.sort { ($0.address, $0.label.description) < ($1.address, $1.label.description) }
+    }
+
+    /// Marks the names of replicas. This adds no name and displaces none.
+    /// - Returns: the bytes that are still free in the encoded list.
+    private mutating func markReplicas(_ replicas: Set<Entry>, room: Int) -> Int {
+        var room = room
+        for (place, entry) in entries.enumerated() where replicas.contains(entry.unmarked) {
+            var marked = entry
+            marked.isShared = true
+            let growth = marked.encodedLength - entry.encodedLength
+            guard growth <= room else {
+                problems.append(
+                    "the marks of replicas exceed a machine's limit of \(Self.maxEncodedBytes >> 10) KiB, from "
+                        + "\(entry.label) on; use fewer or shorter names")
+                break
+            }
+            room -= growth
+            entries[place] = marked
+        }
+        return room
     }
 
     /// Marks the names that have a wildcard. This comes last and adds no name, so it cannot change what a rule opens.
@@ -210,6 +243,7 @@ package struct NameList: Sendable {
                 writer.text(text)
             }
         }
+        if marksReplicas, !entries.isEmpty { writer.integer(Self.endMark) }
         return writer.bytes
     }
 }
@@ -237,6 +271,9 @@ private struct LineParser {
         var entries: [NameList.Entry] = []
         var problem: String?
         for word in words.dropFirst() {
+            guard !word.lowercased().hasPrefix("felt.shared") else {
+                return (entries, problem ?? "\(quoted(String(word))) is not a name; write it after a #")
+            }
             do {
                 var entry = NameList.Entry(label: try label(word, of: address), address: address)
                 entry.hasSubdomains = word.hasPrefix(NameSpelling.wildcard)
@@ -247,6 +284,17 @@ private struct LineParser {
             }
         }
         return (entries, problem)
+    }
+
+    /// Reads `felt.shared=true` in the line's comment.
+    static func sharing(in line: Substring) -> (isShared: Bool, problem: String?) {
+        let key = "felt.shared"
+        let words = line.drop { $0 != "#" }.lowercased().split { $0.isWhitespace || "#,".contains($0) }
+        guard let word = words.first(where: { $0.hasPrefix(key) }) else { return (false, nil) }
+        guard word == key + "=true" || word == key + "=false" else {
+            return (false, "\(quoted(String(word))) is no label; write \(key)=true for a replica")
+        }
+        return (word == key + "=true", nil)
     }
 
     /// Refuses the second of two words such as my.app and my-app, unless they mean one container.

@@ -57,11 +57,13 @@ package struct TraceTarget: Sendable {
         do {
             lease = try LeaseSelection(parsing: text).pick(from: leases)
         } catch {
-            guard error.code != .conflict, let containers = containers(text) else { throw error }
+            guard error.code != .conflict, let called = containers(text) else { throw error }
+            let containers = called.filter { $0.reason(against: text) == nil }
             guard !containers.isEmpty else {
                 if let machine = machine(called: text, among: leases) {
                     return try destination(of: "\(machine.nodeID)", among: leases, ipv6: ipv6) { _ in nil }
                 }
+                if let reason = called.first?.reason(against: text) { throw ControlError(.conflict, reason) }
                 throw error.code == .notFound
                     ? ControlError(.notFound, "\(error), and for containers `leasectl names`") : error
             }

@@ -61,7 +61,7 @@ extension NameFacts {
 
     /// A real name with its IPv4 addresses.
     static func sample(of names: [NameInfo]) -> (name: String, addresses: [IPv4Address])? {
-        let usable = names.filter { $0.address.family == .v4 }
+        let usable = names.filter { $0.address.family == .v4 && $0.unanswered?[$0.fullName] == nil }
         guard let name = (usable.first { $0.liveness.isLive == true } ?? usable.first)?.fullName else { return nil }
         return (name, usable.filter { $0.fullName == name }.compactMap(\.address.v4))
     }

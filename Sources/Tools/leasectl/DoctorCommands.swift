@@ -81,7 +81,8 @@ struct Doctor: ParsableCommand {
         let isOK = findings.allSatisfy { $0.fixed == true }
         let report = Report(
             ok: isOK, findings: findings, unknown: facts.unknown, dropped: facts.dropped,
-            notes: facts.weaknesses + facts.sharedNames + facts.dnsNotes, warnings: facts.warnings)
+            notes: facts.weaknesses + facts.sharedNames + facts.unansweredNames + facts.dnsNotes,
+            warnings: facts.warnings)
         try options.print(report, lines: findings, names: findings.map(\.id)) { _ in text(report) }
         if !isOK { throw ExitCode(Status.unhealthy) }
     }

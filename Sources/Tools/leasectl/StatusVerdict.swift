@@ -133,6 +133,8 @@ struct StatusVerdict {
             case .deviceUnforwarded: [guests?.devices(in: .unforwarded).listed(8)]
             case .deviceSilent: [guests?.devices(in: .silent).listed(8)]
             case .namesServiceShared: (status.names?.shared ?? []).filter(\.isInRule).map(\.words)
+            case .namesAmbiguous: status.names?.refused ?? []
+            case .namesDisputed: status.names?.disputed ?? []
             default: []
             }
         return lines.compactMap(\.self)

@@ -12,10 +12,15 @@ extension ClusterView {
         guard let suffix = readings.names?.suffix, let roster, let listed = roster.machines[record.nodeID]?.name,
             NameLabel(machine: listed) != NameLabel(machine: record.name)
         else { return nil }
+        if let table = gossip.ledger?.table, case let disputes = DisputedNames(table),
+            NameLabel(machine: listed).map(disputes.labels.contains) == true
+        {
+            return "\(label(of: record.nodeID)) has no DNS name: \(disputes.words(suffix: suffix) ?? "")"
+        }
         let dnsName = NameLabel(machine: listed).map { "still has the DNS name \($0).\(suffix)" } ?? "has no DNS name"
         let names = RosterNames(roster)
         let rival = names.collidingMachines(for: record.name, of: record.nodeID).min()
-        let newLabel = rival == nil ? NameLabel(machine: record.name) : nil
+        let newLabel = names.isTaken(record.name, for: record.nodeID) ? nil : NameLabel(machine: record.name)
         let containers = newLabel.map { " (its containers are now NAME.\($0).\(suffix))" }
         let fact = "\(label(of: record.nodeID)) \(dnsName)\(containers ?? "")"
         if names.isFree(record.name, for: record.nodeID) {
@@ -29,11 +34,14 @@ extension ClusterView {
             let cause = rival.map { "is that of \(label(of: $0)) in DNS" } ?? "has a meaning in allow rules"
             return "\(fact), because its new name \(cause). \(rename)"
         }
-        let note = "\(fact), because its new name is reserved for \(label(of: holder)). \(rename)"
+        let leasectl = gossip.ledger?.table.adminsCommand ?? "leasectl"
+        var note = "\(fact), because its new name is reserved for \(label(of: holder)). \(rename)"
+        if rival == nil, !names.isReserved(record.name) {
+            note +=
+                " Or pass on only the name, with `sudo \(leasectl) node accept-names \(record.nodeID)` on the admin."
+        }
         let mayReplace = holder != roster.admin && roster.removal(of: holder)?.successor == nil
         guard mayReplace else { return note }
-        let instance = gossip.ledger?.table[roster.admin]?.record.instance.name
-        let leasectl = "leasectl" + (instance.map { " --instance \($0)" } ?? "")
         return """
             \(note) Or, to remove that machine and take over its name, subnet and rules, shut it down and run on the \
             admin: sudo \(leasectl) node approve \(record.nodeID) --replace \(holder.short)

@@ -18,6 +18,7 @@ struct NameKeeper {
         var guests: [NameList.Entry]
         var machines: [NodeID: NameDirectory.Machine]
         var machineNames: MachineNames
+        var disputes = DisputedNames()
         var rules = Rules.unmanaged
         /// The containers that the rules name on this machine.
         var openedNames: Set<String> = []
@@ -30,6 +31,9 @@ struct NameKeeper {
     private let log: Logger
     private let own: NodeID
     private var store: NameStore
+    private var archive: NameArchive
+    private let refusals: RefusedQueries
+    private let clock = BootClock()
     private var watch: FolderWatch?
     private var last: Situation?
     /// The hosts files with the machines' own names.
@@ -51,26 +55,33 @@ struct NameKeeper {
 
     private static let maxProblems = 20
 
-    init(_ status: NamesStatus, files: NameFiles, own: NodeID, log: Logger) {
+    init(_ status: NamesStatus, files: NameFiles, stateDirectory: String, own: NodeID, log: Logger) {
         self.status = status
         self.files = files
         self.own = own
         self.log = log
         store = NameStore(files: files, suffix: status.suffix)
-        directory = NameDirectory(own: own)
+        archive = NameArchive(stateDirectory: stateDirectory, at: clock.now)
+        refusals = RefusedQueries(files: files, suffix: status.suffix)
+        directory = NameDirectory(own: own, choices: store.readChoices() ?? archive.saved.choices)
     }
 
-    var savedLists: [SignedDocument] { store.readLists() }
+    /// The newer lists come first.
+    var savedLists: [SignedDocument] { store.readLists() + archive.saved.lists }
 
-    /// Sleeps until a file changes, a retry is due, or the descriptor becomes readable.
+    /// Sleeps until a file changes, something is due, or the descriptor becomes readable.
     func sleep(orUntil wakeup: Int32) {
-        var waited = [wakeup, watch?.number ?? -1].map { pollfd(fd: $0, events: Int16(POLLIN), revents: 0) }
+        let queries = last != nil && directory.hasRefusals ? refusals.number : -1
+        var waited = [wakeup, watch?.number ?? -1, queries].map { pollfd(fd: $0, events: Int16(POLLIN), revents: 0) }
         // A machine can run out of inotify instances. Then the folder is read every second.
         let lacksWatch = last != nil && watch == nil
         // No event tells that a watcher has begun or ended, and rules depend on that.
         let awaitsWatcher = last?.rules == .forContainers || !store.staleSources.isEmpty
         let polls = hasFailed || lacksWatch || awaitsWatcher
-        poll(&waited, 2, polls ? 1_000 : -1)
+        let now = clock.now
+        let deadlines = [polls ? now + .seconds(1) : nil, directory.nextDeadline, archive.due, refusals.nextDeadline]
+        let wait = deadlines.compactMap(\.self).min().map { max(0, ($0 - now).inMilliseconds.rounded(.up)) }
+        poll(&waited, nfds_t(waited.count), Int32(wait ?? -1))
     }
 
     mutating func keepFiles(_ situation: Situation) {
@@ -80,15 +91,20 @@ struct NameKeeper {
         let mayDiffer = watch?.consumeChanges() != false || hasFailed || isNew
         var problems: [String] = []
         var isRead = false
+        let now = clock.now
         do throws(SystemFailure) {
             if mayDiffer { try readSources() }
             isRead = mayDiffer
-            let changed = directory.update(situation.machines)
-            if !changed.isEmpty { status.revision = .random(in: .min ... .max) }
+            refusals.read(answeredBy: directory, at: now)
+            let choices = directory.choices
+            let changed = directory.update(situation.machines, names: situation.machineNames, at: now)
+            if !changed.isEmpty || directory.choices != choices {
+                status.revision = .random(in: .min ... .max)
+                archive.noteChange(at: now)
+            }
             if !changed.isEmpty || situation.machineNames != last?.machineNames {
-                let labels = directory.labels
-                machineHosts = situation.machineNames.hosts(suffix: status.suffix, isTaken: labels.contains)
-                machineDNSNames = situation.machineNames.uniqueNames(suffix: status.suffix, isTaken: labels.contains)
+                machineHosts = situation.machineNames.hosts(suffix: status.suffix, isTaken: directory.isTaken)
+                machineDNSNames = situation.machineNames.uniqueNames(suffix: status.suffix, isTaken: directory.isTaken)
             }
             try store.write(directory, changed: changed, machines: machineHosts)
         } catch {
@@ -96,6 +112,10 @@ struct NameKeeper {
         }
         let hasOtherWatchers = situation.rules != .unmanaged && store.checkWatchers()
         if isRead || hasOtherWatchers { listNames(situation) }
+        archive.saveIfDue(directory, log: log, at: now)
+        let refused = refusals.reasons(in: directory, at: now)
+        status.refused = refused.isEmpty ? nil : refused
+        status.disputed = situation.disputes.words(suffix: status.suffix).map { [$0] }
         last = situation
         hasFailed = !problems.isEmpty
         problems = (problems + fileProblems + directory.problems + lineProblems).prefix(Self.maxProblems).map(\.shown)

@@ -15,7 +15,8 @@ struct NameOperations: Sendable {
 
     func list(_ selection: NameSelection) async throws -> NamePage {
         let suffix = try status().suffix
-        let listings = try await directory().listings.sorted { $0.key < $1.key }
+        let directory = try await directory()
+        let listings = directory.listings.sorted { $0.key < $1.key }
         let first = selection.from.flatMap { NodeID(hexadecimal: $0) }
         guard first != nil || selection.from == nil else {
             throw ControlError(.badRequest, "\"from\" must be the \"next\" of an earlier answer")
@@ -30,12 +31,20 @@ struct NameOperations: Sendable {
             let domain = listing.label.map { "\($0).\(suffix)" } ?? suffix
             let liveness = node == daemon.nodeID ? .alive : ClusterView.liveness(members[node])
             let entries = listing.entries.filter { wanted == nil || wanted == $0.label }
-            page.names += entries.filter { selection.address == nil || selection.address == "\($0.address)" }.map {
-                NameInfo(
-                    name: "\($0.label)", fullName: "\($0.label).\(domain)", address: $0.address,
+            let groups = listing.machine.groups
+            for entry in entries where selection.address == nil || selection.address == "\(entry.address)" {
+                var info = NameInfo(
+                    name: "\(entry.label)", fullName: "\(entry.label).\(domain)", address: entry.address,
                     node: listing.machine.name, nodeID: node.identifier, liveness: liveness,
-                    guest: $0.guest.map { NameInfo.Guest(rawValue: $0.rawValue) },
-                    hasSubdomains: $0.hasSubdomains && listing.label != nil)
+                    guest: entry.guest.map { NameInfo.Guest(rawValue: $0.rawValue) },
+                    hasSubdomains: entry.hasSubdomains && listing.label != nil)
+                info.shared = entry.isShared ? true : nil
+                info.groupNames = groups.isEmpty ? nil : groups.map { "\(entry.label).\($0).\(suffix)" }
+                for name in listing.scopes.map({ ScopedName(entry.label, in: $0) }) {
+                    guard let reason = directory.reason(against: node, for: name, suffix: suffix) else { continue }
+                    info.unanswered = (info.unanswered ?? [:]).merging(["\(name).\(suffix)": reason]) { $1 }
+                }
+                page.names.append(info)
             }
         }
         return page
@@ -45,7 +54,7 @@ struct NameOperations: Sendable {
     func serve() async throws -> NamesStatus {
         let status = try status()
         // The thread reports a failure.
-        try? daemon.context.names.makeHostsFolder()
+        try? daemon.context.names.makeServersFiles()
         await daemon.feedRouting(.namePort(status.port))
         return await status.with(daemon.routing.reconciler.firewall)
     }

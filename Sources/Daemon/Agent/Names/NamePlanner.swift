@@ -37,6 +37,7 @@ struct NamePlanner: Sendable {
         let hasIPv6: Bool
         let isLive: Bool
         let isAssumed: Bool
+        let isInDoubt: Bool
         let lastHeard: ClusterTime?
 
         init?(of node: NodeID, _ gossip: Gossip) {
@@ -47,6 +48,7 @@ struct NamePlanner: Sendable {
             hasIPv6 = record.hasIPv6
             isLive = gossip.isLive(node)
             isAssumed = gossip.isAssumed(node)
+            isInDoubt = gossip.isInDoubt(node)
             lastHeard = gossip.ledger?.lastHeard(node)
         }
     }
@@ -91,12 +93,13 @@ struct NamePlanner: Sendable {
         // A machine without IPv6 must not answer with addresses that its containers cannot reach.
         let pool = routing.usableIPv6Pool(gossip)
         let named = ledger.table.policy?.containers(on: gossip.nodeID)
+        let disputes = DisputedNames(ledger.table)
         return .update(
             NameKeeper.Situation(
                 ownName: ledger.own.name, ownSubnets: ledger.own.subnets(beside: ledger.heldClaim?.subnet, in: pool),
                 guests: routing.guestPlan(gossip)?.nameEntries(routing.devices) ?? [],
                 machines: Self.machines(gossip, ledger, pool, isLive),
-                machineNames: Self.machineNames(gossip, ledger, isLive),
+                machineNames: Self.machineNames(gossip, ledger, without: disputes, isLive), disputes: disputes,
                 rules: named.map { $0.isEmpty ? .forMachine : .forContainers } ?? .unmanaged, openedNames: named ?? []))
     }
 
@@ -106,9 +109,9 @@ struct NamePlanner: Sendable {
     ) -> [NodeID: NameDirectory.Machine] {
         let (lists, roster) = (gossip.documents(of: .names), gossip.access?.roster)
         let rosterNames = roster.map(RosterNames.init)
-        // In a managed cluster, no machine joins the answers for another's containers by taking its name.
+        // In a managed cluster, no machine joins the answers for another's containers, or a group's, by taking its name.
         func name(of record: NodeRecord) -> String {
-            let isTaken = rosterNames?.collidingMachines(for: record.name, of: record.nodeID).isEmpty == false
+            let isTaken = rosterNames?.isTaken(record.name, for: record.nodeID) == true
             return isTaken ? roster?.machines[record.nodeID]?.name ?? record.name : record.name
         }
         func installation(_ record: NodeRecord) -> Installation {
@@ -120,6 +123,17 @@ struct NamePlanner: Sendable {
             lists.map(\.stamp.id.author).filter { !isLive($0) }.compactMap { ledger.table[$0]?.record }.map(name))
         let namesakes = down.isEmpty ? [] : ledger.table.all.map(\.record).filter { down.contains(name(of: $0)) }
         let latest = LatestInstallations(namesakes.filter { $0.role != .departed }.map(installation))
+        let groups = ledger.table.policy?.groups ?? [:]
+        // A word that names both a machine and a group means the machine. A newcomer is not listed yet.
+        let newcomers =
+            groups.isEmpty ? [] : ledger.table.all.map(\.record).filter { roster?.machines[$0.nodeID] == nil }
+        let newLabels = Set(newcomers.compactMap { NameLabel(machine: $0.name) })
+        func scope(ofGroup group: String) -> NameLabel? {
+            guard rosterNames?.sharingLabel(with: group).isEmpty == true, let label = NameLabel(group) else {
+                return nil
+            }
+            return newLabels.contains(label) ? nil : label
+        }
         var machines: [NodeID: NameDirectory.Machine] = [:]
         for list in lists {
             let node = list.stamp.id.author
@@ -130,14 +144,18 @@ struct NamePlanner: Sendable {
             machines[node] = NameDirectory.Machine(
                 list: list, name: name(of: record), subnets: record.subnets(beside: counts ? subnet : nil, in: pool),
                 isLive: isLive(node))
+            machines[node]?.isInDoubt = gossip.isInDoubt(node)
+            machines[node]?.groups = groups[node, default: []].compactMap(scope)
         }
         return machines
     }
 
-    private static func machineNames(_ gossip: Gossip, _ ledger: LeaseLedger, _ isLive: (NodeID) -> Bool)
+    private static func machineNames(
+        _ gossip: Gossip, _ ledger: LeaseLedger, without disputes: DisputedNames, _ isLive: (NodeID) -> Bool
+    )
         -> MachineNames
     {
-        var names = MachineNames()
+        var names = MachineNames(disputed: disputes.labels)
         let listed = gossip.access?.roster?.machines
         for signed in ledger.table.all {
             guard let address = gossip.machineAddress(of: signed.nodeID) else { continue }
@@ -145,7 +163,7 @@ struct NamePlanner: Sendable {
             guard let name = listed == nil ? signed.record.name : listed?[signed.nodeID]?.name else { continue }
             let isUp = isLive(signed.nodeID)
             let lastHeard = isUp ? nil : ledger.lastHeard(signed.nodeID)
-            names.add(Installation(name: name, isLive: isUp, lastHeard: lastHeard), at: address)
+            names.add(signed.nodeID, Installation(name: name, isLive: isUp, lastHeard: lastHeard), at: address)
         }
         return names
     }
@@ -169,11 +187,19 @@ extension [GossipEffect] {
         for effect in self {
             switch effect {
             case .peersChanged(let nodes): peers += nodes
+            case .event(.liveness(let node, _)): peers.append(node)
             case .documentsChanged, .ownersChanged, .commit, .rosterChanged: hasChanged = true
             default: break
             }
         }
         return (peers.isEmpty ? [] : [.peersChanged(peers)]) + (hasChanged ? [.changed] : [])
+    }
+}
+
+extension Gossip {
+    /// See `NameDirectory.Machine.isInDoubt`.
+    fileprivate func isInDoubt(_ node: NodeID) -> Bool {
+        isAssumed(node) || [.suspect, .unreachable].contains(members[node]?.liveness)
     }
 }
 

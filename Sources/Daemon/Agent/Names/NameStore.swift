@@ -11,6 +11,7 @@ struct NameStore {
     private let files: NameFiles
     private let suffix: String
     private var savedLists: [NodeID: DocumentStamp] = [:]
+    private var savedChoices: [ScopedName: NameChoice]?
     /// The names of each machine's hosts files, unless they have to be written.
     private var hostsFiles: [NodeID: [String]] = [:]
     /// The text last written to each hosts file with the machines' own names, by file name.
@@ -36,6 +37,11 @@ struct NameStore {
     /// The lists that an earlier instance has saved. Their signatures are not verified.
     func readLists() -> [SignedDocument] {
         Files.entries(of: files.lists).compactMap { try? SignedDocument(encoded: Files.read("\(files.lists)/\($0)")) }
+    }
+
+    /// The choices that an earlier instance has saved since the boot.
+    func readChoices() -> [ScopedName: NameChoice]? {
+        (try? Files.read(files.choices, limit: NameArchive.maxBytes)).flatMap(NameSnapshot.init(encoded:))?.choices
     }
 
     /// Reads names.d.
@@ -82,10 +88,16 @@ struct NameStore {
 
     /// The names that this machine publishes.
     func list(in situation: NameKeeper.Situation) -> NameList {
-        NameList(
+        var list = NameList(
             sources: sourceTexts, stale: situation.rules == .forContainers ? staleSources : [],
             guests: situation.guests,
             in: situation.ownSubnets, spelling: NameSpelling(suffix: suffix, machine: situation.ownName))
+        // The watcher of 0.5.1 passes no label on, and an upgrade restarts it after feltd.
+        list.marksReplicas = NameFiles.runtimes.allSatisfy { runtime in
+            sourceTexts["\(files.sources)/\(runtime)"].map { $0.isEmpty || $0.hasPrefix(NameFiles.watcherHeader) }
+                ?? true
+        }
+        return list
     }
 
     /// The containers' addresses by name, for allow rules. Unhealthy containers count, and stale sources do not.
@@ -132,6 +144,10 @@ struct NameStore {
         throws(SystemFailure)
     {
         for node in changed { hostsFiles[node] = nil }
+        if directory.choices != savedChoices {
+            try NameFiles.replace(files.choices, with: NameSnapshot(choices: directory.choices).encoded)
+            savedChoices = directory.choices
+        }
         let (hosts, lists) = (Set(Files.entries(of: files.hosts)), Set(Files.entries(of: files.lists)))
         // Live machines first, so that a name is never without an address while it passes to one of them.
         for (node, listing) in directory.listings.sorted(by: { $0.value.machine.isLive && !$1.value.machine.isLive }) {

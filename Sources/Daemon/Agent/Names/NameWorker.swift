@@ -27,12 +27,14 @@ final class NameWorker: Sendable {
 
     private let isEnabled: Bool
     private let files: NameFiles
+    private let stateDirectory: String
     private let state: Mutex<State>
     private let wakeup = Descriptor(owning: clinux_eventfd())
 
     init(_ configuration: FeltdConfiguration) {
         isEnabled = configuration.hasNames
         files = NameFiles(runDirectory: configuration.runDirectory)
+        stateDirectory = configuration.stateDirectory
         state = Mutex(
             State(status: NamesStatus(suffix: configuration.instance.nameSuffix, port: configuration.dnsPort)))
     }
@@ -62,9 +64,12 @@ final class NameWorker: Sendable {
         return addresses
     }
 
-    /// Call this before dnsmasq starts: it never looks again for a folder that was missing, and the thread makes the
-    /// folder only once the node is ready.
-    func makeHostsFolder() throws(SystemFailure) { try Files.makeDirectories(files.hosts) }
+    /// Call this before dnsmasq starts: it never looks again for a folder that was missing, nor does the relay for its
+    /// pipe, and the thread makes them only once the node is ready.
+    func makeServersFiles() throws(SystemFailure) {
+        try Files.makeDirectories(files.hosts)
+        _ = files.openRefusals()
+    }
 
     /// Starts the thread. With --no-names, only withdraws the names of an earlier instance.
     /// - Parameters:
@@ -82,7 +87,8 @@ final class NameWorker: Sendable {
                 Task { await publish() }
                 return files.removeHosts()
             }
-            var keeper = NameKeeper(state.withLock { $0.status }, files: files, own: own, log: log)
+            var keeper = NameKeeper(
+                state.withLock { $0.status }, files: files, stateDirectory: stateDirectory, own: own, log: log)
             Task { [lists = keeper.savedLists] in await restore(lists) }
             while runRound(&keeper, publish, readdress) { usleep(Self.pauseMicroseconds) }
         }

@@ -15,6 +15,7 @@ package struct DNSMessage {
     private static let suffixLabels = 2
     /// The most bytes before the suffix with which a query is diverted. With more, an answer might not fit 512 bytes.
     package static let maxPrefixBytes = 128
+    private static let aType = 1
     /// RFC 3596 §2.1.
     private static let aaaaType = 28
     /// RFC 6891 §6.1.1.
@@ -37,6 +38,16 @@ package struct DNSMessage {
 
     /// Whether the answer is "no such name".
     package var isNameError: Bool { bytes[3] & 0x0F == 3 }
+
+    /// The question's name in lower case, if it asks for an address and this answer has none. A name can exist without
+    /// an IPv6 address, so only "no such name" counts for that.
+    package var unansweredName: String? {
+        let labels = questionLabels
+        guard number(at: 6) == 0, !isReverseLookup, let end = labels.last?.upperBound, end + 3 <= bytes.count,
+            isNameError || number(at: end + 1) == Self.aType
+        else { return nil }
+        return labels.map { String(decoding: bytes[$0].dropFirst(), as: UTF8.self) }.joined(separator: ".").lowercased()
+    }
 
     /// Whether the question's name ends with `.arpa`.
     package var isReverseLookup: Bool {

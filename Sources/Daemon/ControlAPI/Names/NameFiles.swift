@@ -22,9 +22,17 @@ package struct NameFiles: Sendable {
     package let hosts: String
     /// The folder that holds each machine's signed list.
     package let lists: String
+    /// The machines to which ambiguous names have led.
+    package let choices: String
+    /// A pipe through which the relay tells feltd the names that it had no address for, one in each line.
+    private let refusals: String
     /// `SUFFIX PORT`, once queries are diverted.
     package let server: String
 
+    /// Begins a watcher's file in `sources`, unless that is empty.
+    package static let watcherHeader = "# Written by `leasectl names watch`.\n"
+    /// Ends a line in `sources` whose names are those of a replica.
+    package static let sharedMark = " # felt.shared=true"
     /// Begins a line in `sources` whose name counts for allow rules, but not for DNS. Earlier releases see a comment.
     package static let unhealthyMark = "#unhealthy "
     /// Begins a line in `sources` that says whose address it is: `ADDRESS CONTAINER [PROJECT [SERVICE]]`, with Compose's
@@ -38,7 +46,15 @@ package struct NameFiles: Sendable {
         sources = runDirectory + "/names.d"
         hosts = runDirectory + "/hosts"
         lists = runDirectory + "/name-lists"
+        choices = runDirectory + "/name-choices"
+        refusals = runDirectory + "/name-refusals"
         server = runDirectory + "/name-server"
+    }
+
+    /// Opens the pipe for both directions, so that it works whether or not the other end runs. Makes it if it is missing.
+    package func openRefusals() -> Descriptor? {
+        mkfifo(refusals, 0o600)
+        return try? Descriptor(opening: refusals, flags: O_RDWR | O_NONBLOCK)
     }
 
     /// The suffix and the port in the file `server`. Nil until queries are diverted.

@@ -23,6 +23,12 @@ package struct NameInfo: Codable, Hashable, Sendable {
     package var guest: Guest?
     /// True if every name below `fullName` has this address too, and nil otherwise.
     package var subdomains: Bool?
+    /// True if the container is a replica, and nil otherwise.
+    package var shared: Bool?
+    /// Such as db.shops.felt.internal, for each group of its machine. Nil without groups.
+    package var groupNames: [String]?
+    /// Why each of its names in DNS that does not lead to it does not. Nil if all do.
+    package var unanswered: [String: String]?
 
     package init(
         name: String, fullName: String, address: AnyIPAddress, node: String, nodeID: NodeIdentifier, liveness: Liveness,
@@ -46,12 +52,34 @@ package struct NameInfo: Codable, Hashable, Sendable {
     /// Such as "printer, a device of shop2". Nil for a container.
     package var guestWords: String? { guest.map { "\(name), a \($0) of \(node)" } }
 
-    /// Whether the text is this name, with or without the machine and the suffix, or one of its subdomains.
-    package func isCalled(_ text: String) -> Bool {
-        let (asked, labels) = (text.lowercased().split(separator: "."), fullName.split(separator: "."))
-        let forms = [labels[...], labels.dropLast(2), labels.prefix(1), labels.prefix(1) + labels.suffix(2)]
-        if forms.contains(asked[...]) { return true }
-        return subdomains == true && [labels[...], labels.dropLast(2)].contains { asked.suffix($0.count) == $0 }
+    /// Whether the text is this name, with or without the machine or group and the suffix, or one of its subdomains.
+    package func isCalled(_ text: String) -> Bool { dnsName(for: text) != nil }
+
+    /// Why DNS does not answer the text with this address, although the container is called so.
+    package func reason(against text: String) -> String? { unanswered?[dnsName(for: text) ?? bareName] }
+
+    /// Such as db.felt.internal.
+    private var bareName: String { ([name[...]] + fullName.split(separator: ".").suffix(2)).joined(separator: ".") }
+
+    private func dnsName(for text: String) -> String? {
+        let asked = text.lowercased().split(separator: ".")
+        return ([bareName, fullName] + (groupNames ?? [])).first { name in
+            let labels = name.split(separator: ".")
+            let coversSubdomains = subdomains == true && name != bareName
+            return [labels[...], labels.dropLast(2)].contains { form in
+                form == (coversSubdomains ? asked.suffix(form.count) : asked[...])
+            }
+        }
+    }
+}
+
+extension [NameInfo] {
+    /// Why some of these containers' names have no answer, a sentence each. A cluster may have thousands.
+    package var reasons: [String] {
+        let all = Set(flatMap { ($0.unanswered ?? [:]).values }).sorted()
+        let shown = 5
+        let rest = "\(all.count - shown) more names are like these; see `leasectl names NAME`"
+        return all.prefix(shown) + (all.count > shown ? [rest] : [])
     }
 }
 

@@ -90,6 +90,12 @@ extension Facts {
     /// doctor's notes on the names that a Compose service shares with other containers. That may be intended.
     package var sharedNames: [String] { evidence(of: Detectors.namesServiceShared).map(\.words) }
 
+    /// doctor's notes on the names that have no answer. Those for which clients have asked come first.
+    package var unansweredNames: [String] {
+        let asked = evidence(of: Detectors.namesAmbiguous)
+        return asked + (names?.all.reasons ?? []).filter { !asked.contains($0) }
+    }
+
     /// doctor's notes on the machines whose DNS name is not the one that lists show.
     package var dnsNotes: [String] { daemon.members.compactMap(\.dnsNote) }
 }

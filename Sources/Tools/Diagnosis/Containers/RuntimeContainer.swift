@@ -50,6 +50,8 @@ package struct RuntimeContainer: Sendable {
     package let followsHealth: Bool
     /// Whether the container has the label felt.subdomains=true.
     package let hasSubdomains: Bool
+    /// Whether the container has the label felt.shared=true.
+    package let isShared: Bool
     private let isUnhealthy: Bool
     /// The names that the container has on every network, unlike its aliases.
     private let ownNames: [String]
@@ -69,6 +71,7 @@ package struct RuntimeContainer: Sendable {
         func isSet(_ label: String) -> Bool { (try? Bool(parsing: labels?[label]?.string ?? "")) == true }
         followsHealth = isSet("felt.health")
         hasSubdomains = isSet("felt.subdomains")
+        isShared = isSet("felt.shared")
         // podman 3 has the second key.
         isUnhealthy = (state?["Health"] ?? state?["Healthcheck"])?["Status"] == .string("unhealthy")
 

@@ -30,9 +30,14 @@ struct CNINames: NameSource {
         if let space = argument("K8S_POD_NAMESPACE"), !pod.isEmpty, !["", "default", pod].contains(space) {
             names = ["\(space)-\(pod)"]
         }
-        if let job = argument("NOMAD_JOB_ID"), let group = argument("NOMAD_GROUP_NAME") { names = ["\(job)-\(group)"] }
+        // The allocations of one group are replicas.
+        var isShared = false
+        if let job = argument("NOMAD_JOB_ID"), let group = argument("NOMAD_GROUP_NAME") {
+            names = ["\(job)-\(group)"]
+            isShared = true
+        }
         return (cached["result"]?["ips"]?.elements ?? []).compactMap { $0["address"]?.string }.map { block in
-            NamedAddress(address: String(block.prefix { $0 != "/" }), names: names)
+            NamedAddress(address: String(block.prefix { $0 != "/" }), names: names, isShared: isShared)
         }
     }
 }

@@ -25,7 +25,8 @@ extension NameListing {
                 return container.published.map {
                     NamedAddress(
                         address: "\($0.address)", names: $0.names, process: process, isWithheld: container.isWithheld,
-                        hasSubdomains: container.hasSubdomains, origin: origin.compactMap(\.self),
+                        hasSubdomains: container.hasSubdomains, isShared: container.isShared,
+                        origin: origin.compactMap(\.self),
                         siblings: container.published.map(\.address))
                 }
             })

@@ -14,12 +14,14 @@ struct InstanceNames: NameSource {
         let running = try instances().filter { $0["status"] != .string("Stopped") }
         let interfaces = running.flatMap { instance in
             let (names, devices) = ([instance["name"]?.string ?? ""], instance["state"]?["network"]?.members ?? [])
+            let label = instance["expanded_config"]?["user.felt.shared"]?.string
+            let isShared = (try? Bool(parsing: label ?? "")) == true
             // Only interfaces that lead to this machine have a device here.
             return devices.map(\.value).filter { $0["host_name"]?.string?.isEmpty == false }.map { device in
                 (device["addresses"]?.elements ?? []).filter {
                     $0["family"] == .string("inet") || $0["scope"] == .string("global")
                 }.map {
-                    NamedAddress(address: $0["address"]?.string ?? "", names: names)
+                    NamedAddress(address: $0["address"]?.string ?? "", names: names, isShared: isShared)
                 }
             }
         }
@@ -43,7 +45,10 @@ struct InstanceNames: NameSource {
             let state = try JSONValue(
                 parsing: runtime.run(["query", "\(instance)/state\(path[instance.endIndex...])"]).utf8)
             let name = String(instance.split(separator: "/").last ?? "")
-            return .object(["name": .string(name), "status": state["status"] ?? .null, "state": state])
+            let settings = try JSONValue(parsing: runtime.run(["query", path]).utf8)["expanded_config"] ?? .null
+            return .object([
+                "name": .string(name), "status": state["status"] ?? .null, "state": state, "expanded_config": settings,
+            ])
         }
     }
 }

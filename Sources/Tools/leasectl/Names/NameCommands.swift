@@ -7,7 +7,8 @@ struct NamesCommand: ParsableCommand {
     static let configuration = CommandConfiguration(
         commandName: "names", abstract: "Show, serve and publish the DNS names of containers.",
         discussion: """
-            A container db on the machine shop2 is called db.felt.internal and db.shop2.felt.internal on all machines.
+            A container db on the machine shop2 is called db.shop2.felt.internal on all machines. It is also \
+            db.felt.internal, unless another machine has a db and they are not replicas (the label felt.shared=true).
 
             Example: leasectl names
             """,
@@ -22,13 +23,23 @@ struct ListNames: ParsableCommand {
         commandName: "list", abstract: "Show the names of the containers on all machines.",
         discussion: "STATE describes the container's machine. Example: leasectl names list db -o wide")
     @OptionGroup(visibility: .hidden) var options: GlobalOptions
-    @Argument(help: "Only the containers with this name, such as db or db.shop2.")
+    @Argument(help: "Only the containers with this name or address, such as db, db.shop2 or 10.244.7.2.")
     var name: String?
 
     func run() throws {
         let client = try options.connect()
         guard let status = try client.call(ControlMethods.status).names else { throw ControlError.namesAreOff }
-        let names = try name.map(options.containers(called:)) ?? client.names()
+        let address = name.flatMap { try? AnyIPAddress(parsing: $0.trimmed) }
+        let names =
+            if let address {
+                try client.names(NameSelection(address: "\(address)"))
+            } else {
+                try name.map(options.containers(called:)) ?? client.names()
+            }
+        if let address, names.isEmpty {
+            throw ControlError(
+                .notFound, "no container with a name has \(address); `leasectl trace \(address)` shows its machine")
+        }
         if let name, names.isEmpty {
             throw ControlError(.notFound, "no container is called \(quoted(name)); see `leasectl names`")
         }
@@ -36,16 +47,16 @@ struct ListNames: ParsableCommand {
             Table(
                 columns: [
                     "NAME", "ADDRESS", .init("NODE", maxWidth: isWide ? nil : 20), .state("STATE"), "KIND",
-                    "SUBDOMAINS",
+                    "SUBDOMAINS", "SHARED",
                 ],
                 rows: names.map {
                     [
                         isWide ? $0.fullName : $0.name, "\($0.address)", $0.node, $0.liveness.rawValue, $0.kind,
-                        $0.wildcard.map { isWide ? $0 : "yes" } ?? "-",
+                        $0.wildcard.map { isWide ? $0 : "yes" } ?? "-", $0.shared == true ? "yes" : "-",
                     ]
                 })
         }
-        status.problems.forEach(Console.note)
+        (status.problems + names.reasons).forEach(Console.note)
     }
 }
 

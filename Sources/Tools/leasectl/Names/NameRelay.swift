@@ -10,13 +10,14 @@ internal import POSIX
 ///
 /// dnsmasq makes all answers. The relay adds what dnsmasq cannot do: it waits for the name of a container that starts
 /// (`OpenQueries`), resolves subdomains and returns a client's cookie (`DNSMessage`), and keeps IPv6 addresses from
-/// WireGuard clients.
+/// WireGuard clients. It tells feltd which names had no answer.
 struct NameRelay: ParsableCommand {
     static let configuration = CommandConfiguration(commandName: "await-names", shouldDisplay: false)
     @Argument var port: UInt16
     /// dnsmasq's port on 127.0.0.1.
     @Argument var serverPort: UInt16
     @Argument var server: Int32
+    @Argument var runDirectory: String
     /// The user that dnsmasq becomes.
     @Argument var user: String?
 
@@ -25,9 +26,11 @@ struct NameRelay: ParsableCommand {
 
     /// Starts it for this process, which is about to become dnsmasq.
     /// - Returns: the port of 127.0.0.1 at which dnsmasq must listen.
-    static func start(at port: UInt16, user: String?) throws -> UInt16 {
+    static func start(at port: UInt16, runDirectory: String, user: String?) throws -> UInt16 {
         let serverPort = try freePort(except: port)
-        let arguments = ["/proc/self/exe", "names", "await-names", "\(port)", "\(serverPort)", "\(getpid())"]
+        let arguments = [
+            "/proc/self/exe", "names", "await-names", "\(port)", "\(serverPort)", "\(getpid())", runDirectory,
+        ]
         _ = try spawn(
             arguments + [user].compactMap(\.self), input: STDIN_FILENO, output: STDOUT_FILENO, errors: STDERR_FILENO,
             hasOwnGroup: false)
@@ -45,7 +48,9 @@ struct NameRelay: ParsableCommand {
 
     func run() throws {
         // Only root may listen at a low port, and only dnsmasq's user may signal dnsmasq.
-        let opened = Result { try Relay(port: port, serverPort: serverPort) }
+        let opened = Result {
+            try Relay(port: port, serverPort: serverPort, files: NameFiles(runDirectory: runDirectory))
+        }
         if let user, let id = getpwnam(user)?.pointee.pw_uid { try systemCall("setuid") { Int(setuid(id)) } }
         Self.parent = server
         // No query reaches dnsmasq without this process. If dnsmasq ends too, both are started again.
@@ -94,17 +99,20 @@ private final class Relay {
     private let server: RelaySocket
     private let datagramSockets: [RelaySocket]
     private let listeners: [RelaySocket]
+    /// See `NameFiles.openRefusals`.
+    private let refusals: Descriptor?
     private var connections: [Connection] = []
     private var veths: VethWatch
     private var queries = OpenQueries<RelaySocket.Client>()
 
-    init(port: UInt16, serverPort: UInt16) throws {
+    init(port: UInt16, serverPort: UInt16, files: NameFiles) throws {
         func listen(_ type: __socket_type) throws -> [RelaySocket] {
             // The kernel may lack IPv6.
             let ipv6 = try? RelaySocket.listening(type, .v6, port: port)
             return [try RelaySocket.listening(type, .v4, port: port), ipv6].compactMap(\.self)
         }
         self.serverPort = serverPort
+        refusals = files.openRefusals()
         veths = try VethWatch()
         listeners = try listen(SOCK_STREAM)
         datagramSockets = try listen(SOCK_DGRAM)
@@ -146,6 +154,8 @@ private final class Relay {
             guard let bytes = server.receive() else { return }
             guard let message = DNSMessage(bytes), case (var answer, let client)? = queries.resolve(message, at: .now)
             else { continue }
+            // The pipe fills up while feltd has no use for the names.
+            if let name = answer.unansweredName { try? refusals?.write(Array("\(name)\n".utf8)) }
             // Their tunnel carries only IPv4, so they would call such an address outside it.
             if answer.hasIPv6Addresses, client.interface.map(Instance.isClientDevice) == true {
                 answer.removeIPv6Addresses()

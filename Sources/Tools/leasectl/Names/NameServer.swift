@@ -37,7 +37,7 @@ struct NameServer {
             arguments.append("--addn-hosts=\(hosts)")
             try HostsReloader.start(for: hosts, user: user)
         }
-        arguments.append("--port=\(try NameRelay.start(at: port, user: user))")
+        arguments.append("--port=\(try NameRelay.start(at: port, runDirectory: options.runDirectory, user: user))")
         Console.note("answering for \(suffix) at port \(port)")
         execvp(Requirement.path(of: "dnsmasq") ?? "dnsmasq", arguments.map { strdup($0) } + [nil])
         throw ControlError(.failed, "dnsmasq cannot be started: \(errorText(errno))")

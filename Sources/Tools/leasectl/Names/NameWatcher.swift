@@ -16,6 +16,8 @@ struct NamedAddress {
     var isWithheld = false
     /// Whether the container also answers for every name below its own.
     var hasSubdomains = false
+    /// Whether the container is a replica.
+    var isShared = false
     /// The container's own name, then its Compose project and service if it has them. Empty for other runtimes.
     var origin: [String] = []
     /// All addresses of the container, on all of its networks.

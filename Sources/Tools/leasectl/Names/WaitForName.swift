@@ -27,7 +27,7 @@ struct WaitForName: ParsableCommand {
         if instance != options.instance { options.givenSocket = options.givenSocket ?? instance.socket }
         let deadline = ContinuousClock.now + .seconds(options.givenTimeout ?? Self.defaultTimeout)
         var reported: String?
-        while let problem = Self.problem(resolving: fullName, of: instance, options.nameFiles) {
+        while let problem = Self.problem(resolving: fullName, of: instance, options) {
             guard ContinuousClock.now < deadline else {
                 throw ControlError(.timedOut, "\(fullName) does not resolve: \(problem)")
             }
@@ -58,7 +58,8 @@ struct WaitForName: ParsableCommand {
     ///
     /// Felt's own server is asked first. Before queries are diverted, the site's server would get them, and it might
     /// give a wrong address, or a "no such name" that the machine's resolver caches.
-    private static func problem(resolving name: String, of instance: Instance, _ files: NameFiles) -> String? {
+    private static func problem(resolving name: String, of instance: Instance, _ options: GlobalOptions) -> String? {
+        let files = options.nameFiles
         func finds(_ kind: NameQuery.Kind) -> Bool? {
             files.diverted.flatMap { NameQuery(kind, of: name, to: "127.0.0.1", port: $0.port)?.findsRecord() }
         }
@@ -66,7 +67,9 @@ struct WaitForName: ParsableCommand {
             return "\(instance.nameServerUnit) does not answer yet; it needs feltd, which needs a network address"
         }
         guard hasIPv4 || finds(.ipv6Address) == true else {
-            return "the name is unknown, or its machine has not been reached yet; see `leasectl names`"
+            let known = try? options.connect().names(NameSelection(name: String(name.prefix { $0 != "." })))
+            return known?.first { $0.isCalled(name) }?.reason(against: name)
+                ?? "the name is unknown, or its machine has not been reached yet; see `leasectl names`"
         }
         // Unlike getaddrinfo(3), a program can be given a time limit.
         let lookup = try? ChildProcess.run(["getent", "hosts", "--", name + "."], limit: .seconds(10))

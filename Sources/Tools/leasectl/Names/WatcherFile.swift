@@ -58,7 +58,9 @@ final class WatcherFile: Sendable {
             throw ControlError(.unavailable, "feltd has not written \(subnetFile)")
         }
         let networks = [AnyIPBlock(network), lease?.ipv6Network].compactMap(\.self)
-        try NameFiles.replace("\(files.sources)/\(runtime)", with: Array(Self.text(of: containers, in: networks).utf8))
+        let text = Self.text(of: containers, in: networks)
+        let header = text.isEmpty ? "" : NameFiles.watcherHeader
+        try NameFiles.replace("\(files.sources)/\(runtime)", with: Array((header + text).utf8))
         if let lock = state.startLock { close(lock) }
         state = State(listed: containers)
     }
@@ -71,8 +73,9 @@ final class WatcherFile: Sendable {
                 networks[address.family]?.contains(address) == true
             else { return [] }
             let mark = container.isWithheld ? NameFiles.unhealthyMark : ""
+            let end = container.isShared ? NameFiles.sharedMark + "\n" : "\n"
             let names = container.names.filter { !$0.isEmpty }.map(word).map { name in
-                "\(mark)\(address) \(name)" + (container.hasSubdomains ? " *.\(name)\n" : "\n")
+                "\(mark)\(address) \(name)" + (container.hasSubdomains ? " *.\(name)" : "") + end
             }
             guard !container.origin.isEmpty, address.family == .v4 else { return names }
             let origin = container.origin.map(word).joined(separator: " ")

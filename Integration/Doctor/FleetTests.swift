@@ -198,7 +198,7 @@ extension Integration {
         }
 
         @Test(arguments: [Backend.vxlan, .hostGateway])
-        func `a machine's name leads to the machine, unless a container has it`(backend: Backend) async throws {
+        func `a machine's name leads to the machine, unless its own container has it`(backend: Backend) async throws {
             let lab = try await Lab.cluster(nodes: 2, backend: backend)
             let (near, far, resolvers) = (lab.nodes[0], lab.nodes[1], try Resolvers(in: lab))
             let (dns, server) = (try lab.startDNS(), try near.serveNames())
@@ -213,9 +213,9 @@ extension Integration {
             }
             for command in ["ping", "status"] { try near.leasectl.must(command, "n2.felt.internal") }
 
-            let container = try near.publish("n2")
+            let container = try far.publish("n2")
             try await resolvers.expect("n2.felt.internal", [container], in: near.namespace)
-            try near.publish("web")
+            try far.publish("web")
             try await resolvers.expect("n2.felt.internal", [address], in: near.namespace)
             try far.leasectl.must("release", "--force", "--wait")
             try await resolvers.expect("n2.felt.internal", [], in: near.namespace)

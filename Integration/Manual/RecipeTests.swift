@@ -199,7 +199,7 @@ extension Integration {
             for shop in machines.dropFirst() {
                 try shop.importImage(
                     "app", files: ["www/metrics": "sales_total 1\n"], running: "busybox httpd -f -p 8080 -h /www")
-                try shop.paste("docker run -d --network felt --name app app")
+                try shop.paste("docker run -d --network felt --name app --label felt.shared=true app")
             }
             try hq.importImage("prom/prometheus", with: ["prometheus"], running: "prometheus")
             let sharedJob = """

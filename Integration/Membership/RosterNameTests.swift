@@ -50,7 +50,8 @@ extension Integration {
                 $0.succeeded && $0.output.contains("still has the DNS name n3.felt.internal")
             }
             let note = try #require(try members().compactMap(\.dnsNote).first)
-            let fix = note.split(separator: " ").drop { $0 != "node" }.map(String.init)
+            #expect(note.contains("node accept-names"))
+            let fix = note.split(separator: " ").suffix(5).map(String.init)
             try old.stop()
             try await waitUntil("the admin accepts the fix", admin.run(fix)) { $0.succeeded }
             try await expectDNSNames("n1", "n2")
@@ -72,7 +73,7 @@ extension Integration {
             try await resolvers.expect("db.n2.felt.internal", [real], in: admin.namespace)
 
             try home.stop()
-            try await resolvers.expect("db.felt.internal", [other], in: admin.namespace)
+            try await waitUntil("it is down", admin.leasectl.members()) { $0.contains { $0.liveness == "left" } }
             try await resolvers.expect("db.n2.felt.internal", [real], in: admin.namespace)
 
             try await rename(vps, to: "free", on: admin.leasectl)

@@ -116,14 +116,15 @@ extension Integration {
             func expect(_ name: String, _ addresses: String...) async throws {
                 try await resolvers.expect("\(name).felt.internal", addresses, in: near.namespace)
             }
-            let (two, three) = (try second.publish("db"), try third.publish("db till"))
+            let label = " # felt.shared=true"
+            let (two, three) = (try second.publish("db" + label), try third.publish("db till" + label))
             try near.publish("web")
             try await expect("db", two, three)
             try lab.partition([near, second], [third])
             try await expect("db", two)
             try await expect("db.n3", three)
             try await expect("till", three)
-            try third.publish("db scale")
+            try third.publish("db scale" + label)
             try lab.heal()
             try await expect("db", two, three)
             try await expect("till")

@@ -47,8 +47,10 @@ extension Integration {
 
             if kind != .lxd {
                 let compose = ["project=shop", "service=front\n#end"].map { "--label=com.docker.compose.\($0)" }
-                try runtime.startContainer("My.App", options: ["--network-alias", "api"] + compose)
+                try runtime.startContainer(
+                    "My.App", options: ["--network-alias", "api", "--label=felt.shared=true"] + compose)
                 try await peer.expectNames("db", "web", "my-app", "api", "shop-front--end")
+                #expect(try peer.names().filter { $0.shared == nil }.map(\.name) == ["db", "web"])
                 #expect(try peer.leasectl.must("names", "My.App").output.contains("my-app"))
                 try runtime.mustRun(["rename", "My.App", "app"])
                 try await peer.expectNames("db", "web", "app", "api", "shop-front--end")
@@ -61,12 +63,14 @@ extension Integration {
                 let program = otherProgram("incus") == nil ? "lxc" : "incus"
                 let script = """
                     head -c 1000000 /dev/zero | tr '\\0' x | \(program) config set web user.notes -
+                    \(program) config set web user.felt.shared true
                     for i in 1 2 3 4; do \(program) \(program == "lxc" ? "snapshot" : "snapshot create") web; done
                     test $(\(program) query '/1.0/instances?recursion=2' | wc -c) -gt \(8 << 20)
                     """
                 try runtime.machine.mustRun(["sh", "-euc", script])
                 try runtime.startContainer("till")
                 try await peer.expectNames("db", "web", "till")
+                #expect(try peer.names().filter { $0.shared == true }.map(\.name) == ["web"])
                 try runtime.mustRun(["stop", "--force", "till"])
             }
             if kind == .podman {
@@ -217,6 +221,7 @@ extension Integration {
                 try writeText(result, to: "\(folder)/felt-\(group)-eth0")
             }
             try await node.expectNames("shop-db")
+            #expect(try node.names().map(\.shared) == [true])
             #expect(try machine.run(watch).status == .exited(5))
             unlink("\(folder)/felt-db-eth0")
             try await node.expectNames()
@@ -228,6 +233,7 @@ extension Integration {
                 try writeText(result, to: "\(folder)/felt-\(space)-eth0")
             }
             try await node.expectNames("shop-web", "web")
+            #expect(try node.names().map(\.shared) == [nil, nil])
             #expect(try node.doctor().finding("names-watcher-down") == nil && watcher.status == nil)
             try machine.end()
             try await waitUntil("doctor misses it", node.doctor()) {

@@ -87,6 +87,26 @@ struct FormerReleaseTests {
         withExtendedLifetime((dns, server)) {}
     }
 
+    @Test func `names resolve in both directions, and an upgrade interrupts no replica`() async throws {
+        let lab = try await mixedCluster(Backend.vxlan.rawValue)
+        try await lab.waitConverged()
+        let (old, new, other) = (lab.nodes[0], lab.nodes[1], lab.nodes[2])
+        let (resolvers, servers) = (try Resolvers(in: lab), try [lab.startDNS(), old.serveNames(), new.serveNames()])
+        let addresses = try lab.nodes.map { try $0.publish("web # felt.shared=true") }
+        // As the former release's watcher writes it, until the upgrade has restarted that too.
+        other.withdrawNames()
+        try writeText("\(addresses[2]) web\n", to: "\(other.runFolder)/names.d/docker", mode: 0o644)
+        try await upgrade(lab) {
+            for client in [old, new] {
+                try await resolvers.expect("web.felt.internal", addresses, in: client.namespace)
+                for (node, address) in zip(lab.nodes, addresses) {
+                    try await resolvers.expect("web.\(node.name).felt.internal", [address], in: client.namespace)
+                }
+            }
+        }
+        withExtendedLifetime(servers) {}
+    }
+
     @Test func `the former release reaches a device, and tells a restored machine of its removal`() async throws {
         let lab = try await Lab.shops(2) { lab in
             let old = lab.nodes[0]

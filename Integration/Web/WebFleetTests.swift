@@ -113,7 +113,7 @@ extension Integration {
             try await resolvers.expect(name, [address], in: near.namespace)
             try await web.waitForPage(with: ">\(name)<", ">\(address)<")
 
-            try await resolvers.expect(name, [try near.publish("shop-2")], in: near.namespace)
+            try await resolvers.expect(name, [try far.publish("shop-2")], in: near.namespace)
             try await waitUntil("the container has taken the name", web.get("/").body) { !$0.contains(">\(name)<") }
             withExtendedLifetime((dns, server)) {}
         }

@@ -9,6 +9,7 @@ import Testing
         var names = MachineNames()
         for (place, machine) in zip(UInt32(1)..., machines) {
             names.add(
+                NodeID(bits: UInt128(place)),
                 Installation(name: machine.name, isLive: machine.isLive, lastHeard: ClusterTime(seconds: place)),
                 at: IPv4Address(bits: 0x0AF4_0000 | place << 8))
         }

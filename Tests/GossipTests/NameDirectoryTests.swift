@@ -12,20 +12,23 @@ import Testing
     private func id(_ number: Int) -> NodeID { NodeID(bits: UInt128(number) << 64) }
     private func pairs(_ list: NameList) -> [String] { list.entries.map { "\($0.address) \($0.label)" } }
 
-    /// A machine whose containers have these names, from the address .2 on.
+    /// A machine whose containers are replicas and have these names, from the address .2 on.
     private func machine(_ number: Int, _ names: [String], isLive: Bool = true, name: String? = nil)
         -> NameDirectory.Machine
     {
         let text = names.enumerated().map { "10.244.\(number).\(2 + $0 % 250) \($1)\n" }.joined()
+        var names = NameList(sources: ["": text], in: subnet(number))
+        names.marksReplicas = false
         let list = SignedDocument(
             DocumentID(.names, author: id(number)), generation: 1, counter: 1,
-            body: NameList(sources: ["": text], in: subnet(number)).encoded, sign: { _ in [] })
+            body: names.encoded, sign: { _ in [] })
         return .init(list: list, name: name ?? "Shop\(number).example.com", subnets: subnet(number), isLive: isLive)
     }
 
     private func directory(on own: Int = 1, _ machines: [NameDirectory.Machine]) -> NameDirectory {
         var directory = NameDirectory(own: id(own))
-        _ = directory.update(Dictionary(uniqueKeysWithValues: machines.map { ($0.list.stamp.id.author, $0) }))
+        _ = directory.update(
+            Dictionary(uniqueKeysWithValues: machines.map { ($0.list.stamp.id.author, $0) }), at: .zero)
         return directory
     }
 
@@ -183,7 +186,7 @@ import Testing
         let shop = machine(2, (0..<40).map { "till\($0)" })
         var directory = NameDirectory(own: id(1))
         for owner in [id(2), id(3)] {
-            _ = directory.update([owner: shop])
+            _ = directory.update([owner: shop], at: .zero)
             let lines = directory.hosts(of: owner, suffix: "x").mapValues { $0.split(separator: "\n").count }
             #expect(lines == ["10.244.2.0": 30, "10.244.2.32": 10])
         }
@@ -207,7 +210,7 @@ import Testing
             }
             let isLive = number == 1 || Bool.random(using: &random)
             machines[id(number)] = step % 7 == 0 ? nil : machine(number, names, isLive: isLive, name: "m\(step % 3)")
-            for node in updated.update(machines) { files[node] = updated.hosts(of: node, suffix: "x") }
+            for node in updated.update(machines, at: .zero) { files[node] = updated.hosts(of: node, suffix: "x") }
             let fresh = directory(Array(machines.values))
             #expect(
                 (1...8).map(id).allSatisfy { files[$0, default: [:]] == fresh.hosts(of: $0, suffix: "x") },

@@ -61,9 +61,10 @@ import Testing
             DocumentID(.names, author: cluster.id(index)), generation: 1, counter: 1, body: names.encoded,
             sign: { _ in [] })
         var directory = NameDirectory(own: cluster.id(0))
-        _ = directory.update([
-            cluster.id(index): .init(list: list, name: "any", subnets: [AnyIPBlock(subnet)], isLive: true)
-        ])
+        _ = directory.update(
+            [
+                cluster.id(index): .init(list: list, name: "any", subnets: [AnyIPBlock(subnet)], isLive: true)
+            ], at: .zero)
         cluster.readings.directory = directory
         return addresses
     }

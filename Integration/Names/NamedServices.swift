@@ -1,0 +1,77 @@
+internal import ControlAPI
+internal import Glibc
+import Testing
+
+/// A cluster in which the first machine runs a client, and every machine a server that answers with its machine's name
+/// at the start. A test gives the servers their names.
+final class NamedServices {
+    let lab: Lab
+    let client: Node
+    private var servers: [BackgroundProcess] = []
+    private var nameServer: BackgroundProcess
+    private let resolvConf: String
+
+    init(in lab: Lab) async throws {
+        self.lab = lab
+        client = lab.nodes[0]
+        resolvConf = "\(lab.folder)/resolv.conf"
+        try writeText(Lab.resolvConf, to: resolvConf, mode: 0o644)
+        nameServer = try client.serveNames()
+        servers = [try lab.startDNS()]
+        for node in lab.nodes {
+            for (space, answer) in [(try node.addPod().namespace, node.name), (node.namespace, "host-\(node.name)")] {
+                let server = ["socat", "TCP-LISTEN:7000,fork,reuseaddr", "SYSTEM:echo \(answer)"]
+                servers.append(try BackgroundProcess(space.inside(server), log: "\(node.folder)/\(answer).log"))
+            }
+        }
+        try await waitUntil("every pod reaches every other", lab.pingMatrix()) { $0.isEmpty }
+    }
+
+    /// Connects to the name ten times.
+    /// - Returns: the servers that have answered, with "unknown" for a name without an answer.
+    func reached(_ name: String) throws -> [String] {
+        let script = """
+            import socket, sys
+            for _ in range(10):
+                try:
+                    print(socket.create_connection((sys.argv[1], 7000), 0.5).recv(99).decode().strip())
+                except socket.gaierror as error:
+                    print("unknown" if error.errno in (socket.EAI_NONAME, socket.EAI_NODATA) else error)
+                except OSError:
+                    print("unreachable")
+                    break
+            """
+        let run = try inClient(["python3", "-c", script, "\(name).felt.internal"])
+        return Set(run.lines).sorted()
+    }
+
+    func inClient(_ command: [String]) throws -> Command {
+        let script = #"mount --bind "$0" /etc/resolv.conf && exec "$@""#
+        return try client.pods[0].namespace.attempt(["sh", "-c", script, resolvConf] + command)
+    }
+
+    func expect(_ name: String, reaches expected: String...) async throws {
+        try await waitUntil("\(name) reaches \(expected)", reached(name)) { $0 == expected }
+    }
+
+    /// Waits until the client's machine lists exactly these machines for the name.
+    func expectListed(_ name: String, on machines: String...) async throws {
+        try await waitUntil("\(name) is on \(machines)", client.names().filter { $0.name == name }.map(\.node)) {
+            $0 == machines
+        }
+    }
+
+    /// Cuts the power of the client's machine, as far as Felt is concerned, and boots it.
+    func rebootClient(whileOff: () throws -> Void = {}) async throws {
+        try client.stop(SIGKILL)
+        try nameServer.stop(SIGKILL)
+        try client.namespace.shell("nft flush ruleset; rm -r \(client.runFolder)")
+        try whileOff()
+        nameServer = try client.serveNames()
+        try await client.bringUp()
+    }
+}
+
+extension Node {
+    func withdrawNames() { unlink("\(runFolder)/names.d/script2") }
+}

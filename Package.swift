@@ -190,7 +190,8 @@ let package = Package(
         .testTarget(
             name: "InspectionTests",
             dependencies: [
-                "Inspection", "Dataplane", "Netlink", "LeaseLedger", "Addressing", "ControlAPI", "NetworkTestSupport",
+                "Inspection", "Dataplane", "Netlink", "LeaseLedger", "LeaseStore", "Addressing", "ControlAPI",
+                "NetworkTestSupport",
             ]),
         .testTarget(name: "ControlAPITests", dependencies: ["ControlAPI", "Addressing", "POSIX", "TestSupport"]),
         .testTarget(name: "WebViewTests", dependencies: ["WebView", "ControlAPI", "Addressing", "TestSupport"]),

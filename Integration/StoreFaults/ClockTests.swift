@@ -6,6 +6,35 @@ extension Integration {
     /// Machines without a battery-backed clock boot in 1970. Other clocks are set, rightly or wrongly, while feltd
     /// runs.
     @Suite(.serialized, .needs(.noSanitizer)) struct ClockTests {
+        @Test func `events keep their time across a boot, and undated events are counted`() async throws {
+            let lab = try Lab(nodes: 1)
+            let node = lab.nodes[0]
+            let uptime = try #require(Int(try readText("/proc/uptime").prefix { $0.isNumber }))
+            // The node first runs two hours before this machine's boot.
+            let age = uptime + 7_200
+            try writeText("\(-age)\n", to: "\(node.folder)/clock")
+            node.options.environment = try FaultLibrary(in: lab.folder).environment(["CLOCK": "\(node.folder)/clock"])
+            try await node.bringUp()
+            try node.stop()
+            func changeEvents(_ assignment: String) throws {
+                try Command.mustRun(["sqlite3", node.leasectl.database, "UPDATE events SET \(assignment)"])
+            }
+            func events(since seconds: Int) throws -> Command {
+                try node.leasectl.must("events", "--since", "\(seconds)s")
+            }
+            try changeEvents("boot_id = 'earlier'")
+            #expect(try events(since: age + 3_600).output.contains("claimed"), "from the database")
+            node.options.environment = [:]
+            try await node.bringUp()
+            #expect(try events(since: age + 3_600).output.contains("claimed"))
+            #expect(try !events(since: age - 3_600).output.contains("claimed"))
+
+            try node.stop()
+            try changeEvents("json = json_remove(json, '$.unixTime')")
+            #expect(try events(since: age + 3_600).errors.contains("events without a time"))
+            #expect(try !events(since: 1).errors.contains("events without a time"))
+        }
+
         @Test func `the wall clock decides nothing: 1970, 2100, and jumps at any time`() async throws {
             let lab = try Lab(nodes: 3)
             lab.configure()

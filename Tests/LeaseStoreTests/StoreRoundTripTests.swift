@@ -101,7 +101,7 @@ import Testing
         #expect(entries.first?.event.json == #"{"n":250}"#)
         #expect(entries.last?.event.json == #"{"n":1249}"#)
         #expect(entries.map(\.number) == Array(251...1250))
-        #expect(!entries.map(\.isOfThisBoot).contains(false))
+        #expect(Set(entries.map(\.bootID)) == [currentBootID()])
         #expect(try store.events(newest: 3).map(\.number) == [1248, 1249, 1250])
     }
 

@@ -20,8 +20,12 @@ package struct EventInfo: Codable, Hashable, Sendable {
     package var nodeID: NodeIdentifier?
     /// The event as a human-readable sentence.
     package var message: String
-    /// Seconds since the event. Nil for an event that has just happened, and for an event from before the last boot.
+    /// Seconds since the event. Nil for an event that has just happened, and if `unixTime` is missing or wrong.
     package var ageSeconds: Double?
+    /// The least age that a stored event without `ageSeconds` can have.
+    package var minAgeSeconds: Double?
+    /// The wall clock's time of a stored event, in seconds since 1970. It is only shown, and decides nothing.
+    package var unixTime: Double?
     /// The node that won the subnet, or that has the same name.
     package var other: Party?
     /// The component of precedence that decided: class, tenure, claimEpoch or nodeID.
@@ -43,11 +47,17 @@ package struct EventInfo: Codable, Hashable, Sendable {
     }
 
     /// Reads an event of the journal. An entry that was cut there still has its kind.
-    package init(journal json: String, kind: String, ageSeconds: Double?) {
+    package init(journal json: String, kind: String) {
         self =
             (try? JSONLine.decode(EventInfo.self, from: json.utf8))
             ?? EventInfo(kind: EventKind(rawValue: kind), message: "")
-        self.ageSeconds = ageSeconds
+    }
+
+    /// The age for a table. "?" if the event's time cannot be right, and "-" if it has none.
+    package var ageText: String {
+        if let ageSeconds { return shortAge(ageSeconds) }
+        guard minAgeSeconds != nil else { return "now" }
+        return unixTime == nil ? "-" : "?"
     }
 
     /// The event as one line of JSON.
@@ -56,14 +66,19 @@ package struct EventInfo: Codable, Hashable, Sendable {
 
 /// Selects events of the journal.
 package struct EventSelection: Codable, Hashable, Sendable {
-    /// Leaves out older events, and those from before the last boot, whose age is unknown.
+    /// Leaves out older events, and events without a time. An event with a wrong time stays if it may be young enough.
     package var sinceSeconds: Double?
 
     package init(sinceSeconds: Double? = nil) { self.sinceSeconds = sinceSeconds }
 
     package func includes(_ event: EventInfo) -> Bool {
-        guard let sinceSeconds else { return true }
-        return event.ageSeconds.map { $0 <= sinceSeconds } ?? false
+        let hasTime = event.ageSeconds != nil || event.unixTime != nil
+        return sinceSeconds == nil || hasTime && mayInclude(event)
+    }
+
+    /// Whether the event may be young enough, even if it has no time.
+    package func mayInclude(_ event: EventInfo) -> Bool {
+        (event.ageSeconds ?? event.minAgeSeconds ?? 0) <= sinceSeconds ?? .infinity
     }
 }
 

@@ -146,7 +146,6 @@ extension Connection {
 
     /// The newest events, oldest first.
     func readEvents(newest count: Int) throws(StoreError) -> [JournalEntry] {
-        let bootID = currentBootID()
         let row = try prepare(
             """
             SELECT number, kind, json, boot_seconds, boot_id FROM events
@@ -160,7 +159,7 @@ extension Connection {
             entries.append(
                 JournalEntry(
                     number: number, event: JournalEvent(kind: kind, json: json, bootSeconds: seconds),
-                    isOfThisBoot: row.text(4) == bootID))
+                    bootID: row.text(4) ?? ""))
         }
         return entries.reversed()
     }

@@ -165,8 +165,8 @@ package struct JournalEntry: Hashable, Sendable {
     /// Grows by one with each event, over all instances.
     package var number: Int64
     package var event: JournalEvent
-    /// Whether `bootSeconds` counts from the present boot. If not, it does not tell the event's age.
-    package var isOfThisBoot: Bool
+    /// The boot from which `bootSeconds` counts.
+    package var bootID: String
 }
 
 /// The condition in which the store found its database when it was opened.

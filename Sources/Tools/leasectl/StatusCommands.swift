@@ -266,8 +266,9 @@ struct Events: ParsableCommand {
         commandName: "events",
         abstract: "Show what happened to leases, machines and paths, oldest first.",
         discussion: """
-            Felt keeps a thousand events, including when other machines went down and came back. Events show an age \
-            instead of a date, because a machine's clock may be wrong. Events from before the last boot have no age. \
+            Felt keeps a thousand events, including when other machines went down and came back. The age of an event \
+            from an earlier boot depends on the machine's clock. It is ? if that clock was clearly wrong, and - if \
+            no time was stored. \
             Example: leasectl events --since 2h --follow
             """)
     @OptionGroup(visibility: .hidden) var options: GlobalOptions
@@ -294,14 +295,14 @@ struct Events: ParsableCommand {
 
     private func stored() throws -> [EventInfo] {
         let selection = EventSelection(sinceSeconds: since)
-        return try options.read(ControlMethods.events, selection) { stored in
-            var now = timespec()
-            clock_gettime(CLOCK_BOOTTIME, &now)
-            return try LeaseStoreReader(database: stored.path).events().map { entry in
-                let age = entry.isOfThisBoot ? Double(now.tv_sec) - Double(entry.event.bootSeconds) : nil
-                return EventInfo(journal: entry.event.json, kind: entry.event.kind, ageSeconds: age)
-            }.filter(selection.includes)
+        let events = try options.read(ControlMethods.events, EventSelection()) { stored in
+            JournalClock.now.events(try LeaseStoreReader(database: stored.path).events())
         }
+        let undated = events.count { selection.mayInclude($0) && !selection.includes($0) }
+        if undated > 0 {
+            Console.note("events without a time that may be as recent: \(undated); leave out --since to see them")
+        }
+        return events.filter(selection.includes)
     }
 
     private static func show(_ events: [EventInfo], _ options: GlobalOptions, isStream: Bool = false) throws {
@@ -317,10 +318,7 @@ struct Events: ParsableCommand {
                 .init("EVENT", width: width, maxWidth: 17, tone: { Tone(EventKind(rawValue: $0)) }),
                 .init("NODE", width: width, maxWidth: isWide ? nil : 17), "WHAT",
             ]
-            let rows = events.map { event in
-                let age = event.ageSeconds.map(shortAge) ?? (isStream ? "now" : "-")
-                return [age, event.kind.rawValue, event.node ?? "-", event.message]
-            }
+            let rows = events.map { [$0.ageText, $0.kind.rawValue, $0.node ?? "-", $0.message] }
             return Table(columns: columns, rows: rows).text(headings: !options.noHeaders && !isStream)
         }
     }

@@ -104,7 +104,7 @@ struct TopSample {
         if table.count > room { add("… and \(table.count - room) more") }
         if !events.isEmpty { add("") }
         for event in events.reversed() {
-            let age = TextWidth.padded(event.ageSeconds.map(shortAge) ?? "now", 5)
+            let age = TextWidth.padded(event.ageText, 5)
             add("\(age) \(TextWidth.padded(event.kind.rawValue, 17)) \(event.message)", .faint)
         }
         return Array(lines.prefix(max(height, 1)))

@@ -245,17 +245,6 @@ struct ClusterView: Sendable {
             liveness: { $0 == gossip.nodeID ? .alive : Self.liveness(gossip.members[$0]) })
     }
 
-    /// - Parameter written: the events on the disk.
-    /// - Returns: these and later ones, oldest first.
-    func journal(after written: [JournalEntry]) -> [EventInfo] {
-        let seconds = UInt64(max(now.nanoseconds, 0)) / 1_000_000_000
-        func age(_ event: JournalEvent) -> Double { Double(seconds) - Double(event.bootSeconds) }
-        let old = written.map {
-            EventInfo(journal: $0.event.json, kind: $0.event.kind, ageSeconds: $0.isOfThisBoot ? age($0.event) : nil)
-        }
-        return old + storeKeeper.events.map { EventInfo(journal: $0.json, kind: $0.kind, ageSeconds: age($0)) }
-    }
-
     // MARK: Keys
 
     /// The ids of the cluster's keys, and the nodes that hold each. Nil for an insecure cluster.

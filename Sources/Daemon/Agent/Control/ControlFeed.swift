@@ -113,7 +113,8 @@ struct ControlHandlers: Sendable {
     /// The journal, including events that are not on the disk yet. Oldest first.
     private func events(_ selection: EventSelection) async throws -> [EventInfo] {
         let written = try await daemon.context.store.events()
-        return await daemon.view.journal(after: written).filter(selection.includes)
+        let unwritten = await daemon.storeKeeper.events
+        return JournalClock.now.events(written, unwritten: unwritten).filter(selection.includes)
     }
 
     private func testPaths() async -> [MemberInfo] {

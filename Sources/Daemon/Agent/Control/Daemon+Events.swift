@@ -95,7 +95,9 @@ extension Daemon {
     }
 
     private func journalEvent(_ info: EventInfo) -> JournalEvent {
-        JournalEvent(
+        var info = info
+        info.unixTime = JournalClock.now.unixTime
+        return JournalEvent(
             kind: info.kind.rawValue, json: String(decoding: info.json, as: UTF8.self),
             bootSeconds: UInt64(max(clock.now.nanoseconds, 0) / 1_000_000_000))
     }

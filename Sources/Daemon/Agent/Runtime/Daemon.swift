@@ -29,7 +29,7 @@ actor Daemon {
     /// Requests to other nodes that have not been answered yet.
     private var requests: [UInt64: CheckedContinuation<PeerReply, Never>] = [:]
     /// Why the node sends nothing: its sequence numbers cannot be made durable.
-    private let writeFailure: StoreError?
+    let writeFailure: StoreError?
 
     // Security
     var keyKeeper: KeyKeeper

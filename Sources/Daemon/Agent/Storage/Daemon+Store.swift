@@ -30,7 +30,9 @@ extension Daemon {
         case .write(let batch): Task { if !hasEnded { await write(batch) } }
         case .committed(let version): feedGossip(.ledger(.committed(version)))
         case .fails(let problem):
-            log.error("the store fails: \(problem); routing goes on", id: "store-problem")
+            let result =
+                writeFailure == nil ? "routing goes on" : "until it works, feltd adds no route and contacts no peer"
+            log.error("the store fails: \(problem); \(result)", id: "store-problem")
             publish(.storeProblem, message: problem)
         case .recovered: log.notice("the store works again", id: "store-recovered")
         }

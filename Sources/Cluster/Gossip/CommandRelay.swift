@@ -198,16 +198,19 @@ struct CommandRelay: Sendable {
         return [.askDaemon(request, number: number, by: sender)]
     }
 
-    /// Answers a command and carries it out. A repeated command gets the same answer, but is not carried out again.
+    /// Carries a command out, once. It is answered only while this node's record is on the disk, so the answer to a
+    /// change goes to one of the sender's repetitions.
     private mutating func receive(
         _ command: LeaseCommand, dryRun: Bool, number: UInt64, from sender: NodeID, _ ledger: LeaseLedger
     ) -> [Effect] {
         let known = carriedOut.first { $0.number == number && $0.sender == sender }
         let outcome = known?.outcome ?? ledger.outcome(of: command)
-        let answer = Effect.answer(.outcome(outcome), number: number, to: sender)
-        guard known == nil, !dryRun else { return [answer] }
-        carriedOut.append(CarriedOut(number: number, sender: sender, outcome: outcome))
-        if carriedOut.count > Self.maxCarriedOut { carriedOut.removeFirst() }
-        return outcome.isRefusal ? [answer] : [.obey(command, by: sender), answer]
+        if known == nil, !dryRun {
+            carriedOut.append(CarriedOut(number: number, sender: sender, outcome: outcome))
+            if carriedOut.count > Self.maxCarriedOut { carriedOut.removeFirst() }
+            if !outcome.isRefusal, outcome != .unchanged { return [.obey(command, by: sender)] }
+        }
+        guard dryRun || outcome.isRefusal || ledger.uncommitted == nil else { return [] }
+        return [.answer(.outcome(outcome), number: number, to: sender)]
     }
 }

@@ -64,6 +64,8 @@ package enum DocumentFile {
             do throws(SystemFailure) {
                 try file.write(bytes)
                 try file.sync()
+                // Fails in a directory that may be written but not read, which is no reason to drop the file.
+                try? Files.syncDirectory(Files.parent(of: path))
             } catch {
                 unlink(path)
                 throw error

@@ -20,7 +20,9 @@ struct OperationOptions: ParsableArguments {
         let waiter = Waiter(options)
         var request = request
         request.dryRun = dryRun
-        var change = try options.connect().call(method, request)
+        // The daemon waits for the target and its disk, and then says what has failed.
+        let client = try ControlClient(path: options.socket, timeout: options.givenTimeout ?? 20)
+        var change = try client.call(method, request)
         if wait, !dryRun, change.state != .unchanged {
             try waiter.wait(for: { try options.connect().call(ControlMethods.list) }) {
                 isDone(change, $0) ? nil : change.message

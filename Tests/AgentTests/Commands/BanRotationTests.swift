@@ -37,19 +37,19 @@ import Testing
         for index in [0, 1] {
             let repeated = try ban("shop3", on: index)
             #expect(repeated.rotation == .init(key: "\(new.id)", changed: false, finished: true, waitingFor: []))
-            #expect(cluster.effects.isEmpty)
+            #expect(!cluster.effects.contains { if case .changeKeys = $0 { true } else { false } })
         }
     }
 
     @Test func `the ban is stored and confirmed before the keys change`() throws {
         try ban("shop3")
-        guard cluster.effects.count > 3, case .storeRevocation(let stored) = cluster.effects[1],
+        guard cluster.effects.count > 3, case .awaitStored(let node, _) = cluster.effects[1],
             case .confirmBan = cluster.effects[2], case .changeKeys = cluster.effects[3]
         else {
             Issue.record("the effects are \(cluster.effects)")
             return
         }
-        #expect(stored.revocation == Revocation(banning: cluster.id(3)))
+        #expect(node == cluster.id(0))
     }
 
     @Test func `a member that is off keeps its key, and its return is followed by one more key`() throws {

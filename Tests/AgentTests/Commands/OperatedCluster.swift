@@ -242,7 +242,10 @@ final class OperatedCluster {
             answers.guests = (guests, changed)
             guard !dryRun else { return }
             guests = changed
-        case .endFlannelLease, .storeRevocation, .log: break
+        case .awaitStored(let node, let isStored):
+            for _ in 0..<80 where try !isStored(view(index)) { simulation.run(for: .milliseconds(100)) }
+            guard try isStored(view(index)) else { throw try view(index).notStored(on: node) }
+        case .endFlannelLease, .log: break
         }
         effects.append(effect)
     }

@@ -99,7 +99,9 @@ struct ClusterView: Sendable {
         get throws(ControlError) {
             guard let ledger = gossip.ledger else {
                 let reason =
-                    storeKeeper.problem.map { "this node waits until it can write to its disk: \($0)" }
+                    storeKeeper.problem.map {
+                        "this node waits until it can write to its disk: \($0); \(Self.deadDiskAdvice(for: nodeID))"
+                    }
                     ?? "this node has not joined its cluster yet; try again in a few seconds"
                 throw ControlError(.unavailable, reason)
             }

@@ -52,7 +52,8 @@ enum CommandEffect: Sendable {
     /// Send a command to a peer. Its reply goes into `Answers.commandReply`.
     case command(LeaseCommand, to: NodeID)
     case endFlannelLease(FlannelLease)
-    case storeRevocation(SignedRevocation)
+    /// Wait until the view proves that a change is on this node's disk. Fails if it does not in time.
+    case awaitStored(on: NodeID, isStored: @Sendable (ClusterView) -> Bool)
     /// Save a version of the roster, then publish it.
     case publishRoster(Edition)
     /// Give this node's kernel and the live members a moment to apply that version.

@@ -133,7 +133,8 @@ struct GuestOperations: Sendable {
             // The subnet is a part of the client's configuration.
             let claim = view.gossip.ledger?.heldClaim
             let needsPin = !change.dryRun && claim?.subnet == place.subnet && claim?.claimClass != .pinned
-            let pin: [CommandEffect] = needsPin ? [.ledger(.command(.pin(place.subnet)))] : []
+            let stored = CommandEffect.awaitStored(.pin(place.subnet), on: view.nodeID, holding: place.subnet)
+            let pin: [CommandEffect] = needsPin ? [.ledger(.command(.pin(place.subnet))), stored] : []
             return Decision(
                 ClientChange(client: ClientInfo(try after.client(name)), change: change, gateway: end),
                 effects: pin + Self.log(change, of: "client \(name)"))

@@ -94,7 +94,13 @@ struct KeyOperations: Sendable {
             }
         }
         if dryRun == true, var copy = view.keyKeeper.state { try edit(&copy) }
-        return Decision(effects: dryRun == true ? [] : [.changeKeys(edit)]) {
+        // A repeated command finds nothing to edit, although the first one may still wait for the disk.
+        let stored = CommandEffect.awaitStored(on: view.nodeID) { view in
+            guard var ring = view.keyKeeper.state else { return true }
+            try? edit(&ring)
+            return ring == view.keyKeeper.state
+        }
+        return Decision(effects: dryRun == true ? [] : [.changeKeys(edit), stored]) {
             Decision(try KeyOperations(view: $0).list())
         }
     }
@@ -109,14 +115,14 @@ struct KeyOperations: Sendable {
             info.advice = info.advice.isEmpty ? loss : "\(loss); \(info.advice)"
         }
         let rotation = BanRotation(banned: nodeID, info: info, generated: generated)
-        guard !info.alreadyBanned, !info.dryRun else { return rotation.start(view) }
-        return Decision(effects: [.ledger(.ban(nodeID))]) { view in
-            guard let ban = view.gossip.ledger?.table.revocations[Revocation(banning: nodeID)] else {
+        guard !info.dryRun else { return rotation.start(view) }
+        // The ban must be on this node's disk before the new key is, and before the operator gets the answer.
+        return Decision(effects: view.revoking(.ban(nodeID))) { view in
+            guard view.gossip.ledger?.table.isBanned(nodeID) == true else {
                 throw ControlError(
                     .unavailable, "this node does not know the cluster's settings yet; try again, or on another node")
             }
-            // The ban must be on this node's disk before the new key is, and before the operator gets the answer.
-            return Decision(effects: [.storeRevocation(ban)], then: rotation.start)
+            return rotation.start(view)
         }
     }
 }

@@ -64,14 +64,17 @@ struct LeaseOperations: Sendable {
 
     private func give(_ command: LeaseCommand, to target: NodeID, dryRun: Bool) throws -> Decision<CommandOutcome> {
         if dryRun { return Decision(try outcome(of: command, on: target)) }
+        let stored = CommandEffect.awaitStored(command, on: target, holding: try view.claim(of: target)?.subnet)
         if target == view.nodeID {
             let outcome = try view.ledger.outcome(of: command)
             return Decision(
-                outcome, effects: outcome.isRefusal ? [] : [.log(command.words), .ledger(.command(command))])
+                outcome, effects: outcome.isRefusal ? [] : [.log(command.words), .ledger(.command(command)), stored])
         }
         try view.checkAuthority()
         return Decision(effects: [.command(command, to: target)]) { view in
-            Decision(try view.outcome(in: view.answers.commandReply, from: target))
+            guard view.answers.commandReply != .unanswered else { throw view.notStored(on: target) }
+            let outcome = try view.outcome(in: view.answers.commandReply, from: target)
+            return Decision(outcome, effects: outcome.isRefusal ? [] : [stored])
         }
     }
 
@@ -100,7 +103,7 @@ struct LeaseOperations: Sendable {
                 + (isLive ? "claims another and whose containers keep the old addresses" : "finds out when it is back")
                 + (loss.map { "; \($0)" } ?? (isLive ? "" : "; containers that still run there lose their network")))
         if loss != nil { change.notes = [Self.reconnecting] }
-        return Decision(change, effects: dryRun ? [] : [.ledger(.revoke(nodeID, forget: false))])
+        return Decision(change, effects: dryRun ? [] : view.revoking(.revoke(nodeID, forget: false)))
     }
 
     func forget(_ request: LeaseRequest) throws -> Decision<LeaseChange> {
@@ -149,7 +152,7 @@ struct LeaseOperations: Sendable {
     private func forgetRecord(_ request: LeaseRequest) throws -> Decision<LeaseChange> {
         try view.checkAuthority()
         let (target, change) = try view.departure(request)
-        return Decision(change, effects: change.dryRun ? [] : [.ledger(.revoke(target, forget: true))])
+        return Decision(change, effects: change.dryRun ? [] : view.revoking(.revoke(target, forget: true)))
     }
 
     /// Pins the successor to the subnet before the predecessor loses it, so that no node that is free to choose takes
@@ -176,10 +179,10 @@ struct LeaseOperations: Sendable {
                 ]
             }
             return try LeaseOperations(view: view).passRules(from: old, to: new, dryRun: change.dryRun).then {
-                [change, moves] effects, _ in
+                [change, moves] effects, view in
                 var change = change
                 change.effects = moves + effects
-                return Decision(change, effects: change.dryRun ? [] : [.ledger(.revoke(old, forget: true))])
+                return Decision(change, effects: change.dryRun ? [] : view.revoking(.revoke(old, forget: true)))
             }
         }
     }
@@ -207,6 +210,45 @@ enum Consent {
         if self == .sparingContainers, let loss {
             throw ControlError(.conflict, "\(loss); add --force to proceed anyway")
         }
+    }
+}
+
+// MARK: Waiting for the disk
+
+extension CommandEffect {
+    /// Waits until the node's record shows the command's result: a node publishes a record only once it is on its disk.
+    /// - Parameter subnet: the node's subnet before the command. A restart abandons a move until that is given back.
+    static func awaitStored(_ command: LeaseCommand, on node: NodeID, holding subnet: IPv4Block?) -> CommandEffect {
+        .awaitStored(on: node) { view in
+            guard let record = view.gossip.ledger?.table[node]?.record else { return false }
+            return switch command {
+            case .pin(let pinned): record.pin == pinned
+            case .claimAny: record.pin == nil && !record.role.wantsNone
+            case .release: record.role == .released
+            case .leave: record.role == .departed
+            case .move: record.claim?.subnet != subnet
+            }
+        }
+    }
+}
+
+extension ClusterView {
+    /// The effects that issue a revocation or a ban, and wait until this node's disk has it.
+    func revoking(_ input: LedgerInput) -> [CommandEffect] {
+        [.ledger(input), .awaitStored(on: nodeID) { $0.storeKeeper.batch.revocations.isEmpty }]
+    }
+
+    func notStored(on node: NodeID) -> ControlError {
+        let problem = node == nodeID ? storeKeeper.problem : nil
+        let fault = problem.map { "cannot store the change (\($0))" } ?? "has not confirmed that it stored the change"
+        return ControlError(
+            problem == nil ? .timedOut : .unhealthy,
+            "\(label(of: node)) \(fault), so a restart of its feltd may undo it: see `leasectl status \(node.short)`, "
+                + "then repeat the command; \(Self.deadDiskAdvice(for: node))")
+    }
+
+    static func deadDiskAdvice(for node: NodeID) -> String {
+        "if its disk is dead, stop its feltd and run `leasectl node forget \(node.short)` on another machine"
     }
 }
 

@@ -16,6 +16,8 @@ extension Daemon {
     /// Members call a silent admin about every five seconds.
     private static let callingPeriod = Duration.seconds(8)
     private static let surveyTimeout = Duration.seconds(14)
+    /// Enough for the retry of a failed write, and for a move across a slow link.
+    private static let storeTimeout = Duration.seconds(8)
 
     func run<Reply>(_ command: @escaping Decision<Reply>.Step) async throws -> Reply {
         var step = command
@@ -110,9 +112,15 @@ extension Daemon {
         case .ledger(let input): feedGossip(.ledger(input))
         case .command(let command, let peer):
             answers.commandReply = await ask(.command(command, dryRun: false), of: peer)
-        case .endFlannelLease(let lease): feedRouting(.endLease(lease))
-        case .storeRevocation(let revocation):
-            try await context.store.writeRevocations([StoredRevocation(revocation)], removing: [])
+        case .endFlannelLease(let lease):
+            feedRouting(.endLease(lease))
+            try await context.store.saveFlannelLeases(view.flannel.leases)
+        case .awaitStored(let node, let isStored):
+            let deadline = clock.now + Self.storeTimeout
+            while !isStored(makeView()) {
+                guard clock.now < deadline else { throw view.notStored(on: node) }
+                try await Task.sleep(for: .milliseconds(10))
+            }
         case .publishRoster(let edition):
             let isSaved = await withCheckedContinuation { waiting in
                 rosterProposal = waiting

@@ -160,7 +160,8 @@ struct Ping: ParsableCommand {
         commandName: "ping",
         abstract: "Ping a machine or container through the overlay.",
         discussion: """
-            Says by which path the reply came, and whether the allow rules deny other traffic. Exits 5 if there is no reply.
+            Says by which path the reply came, whether the allow rules deny other traffic, and how many packets were \
+            lost. Exits 5 if there is no reply.
 
             Example: leasectl ping shop3
             """)
@@ -195,26 +196,28 @@ struct Ping: ParsableCommand {
         let access = lease.isSelf ? nil : dataplane?.access(to: lease, at: address)
         let guest = options.guest(at: address)
         let limit = options.pingLimit(for: lease)
-        var isAnswered = false
+        let probed = probedAddress(address, of: lease, isTyped: (try? AnyIPAddress(parsing: asked.host)) != nil)
+        var lost = 0
         for number in 0..<count {
             if number > 0 { sleep(1) }
-            var result = ping(address, lease, limit: limit)
+            var result = EchoProbe.run(to: probed, limit: limit)
+            if !result.ok { lost += 1 }
+            if lost == count, isGateway(address, of: lease) { result.message += machineState(of: lease, limit: limit) }
             // The path may have changed since the last packet.
             result.path = (try? options.connect().call(ControlMethods.get, LeaseSelection(lease.subnet)))?.path
             result.access = access
-            isAnswered = result.ok
             try options.print(result, names: [result.target]) { _ in
                 let route = result.ok ? result.path?.route.map { ", \($0)" } : nil
                 let text =
                     "\(guest?.guestWords.map { $0 + "," } ?? lease.node) at \(result.target): \(result.words)\(route ?? "")"
                 return Table(facts: [(text, "", result.ok ? .good : .bad)]).text(headings: false)
-                    + (number == count - 1 ? notes(on: result, guest) : "")
+                    + (number == count - 1 ? notes(on: result, guest, lost: lost) : "")
             }
         }
-        if !isAnswered { throw ExitCode(Status.unhealthy) }
+        if lost == count { throw ExitCode(Status.unhealthy) }
     }
 
-    private func notes(on result: ProbeResult, _ guest: NameInfo?) -> String {
+    private func notes(on result: ProbeResult, _ guest: NameInfo?, lost: Int) -> String {
         var lines: [String] = []
         if !result.ok, let guest, result.path?.fault != true {
             let command = guest.guest == .client ? "client" : "doctor"
@@ -225,26 +228,31 @@ struct Ping: ParsableCommand {
         if let access = result.access, !access.unlimited {
             lines.append("This ping needs no rule. Other traffic is \(access.words)")
         }
+        lines.append("\(count) sent, \(lost) lost (\(Int((100 * Double(lost) / Double(count)).rounded())) %)")
         return lines.map { $0.shown + "\n" }.joined()
     }
 
-    private func ping(_ address: AnyIPAddress, _ lease: LeaseInfo, limit: Double) -> ProbeResult {
-        var result = EchoProbe.run(to: address, limit: limit)
-        guard !result.ok, !lease.isSelf, let base = lease.block(in: .v4)?.base, address == base.advanced(by: 1) else {
-            return result
-        }
-        // A node without containers has no gateway address. Its VXLAN device has the subnet's base.
-        let device = EchoProbe.run(to: base, limit: limit)
-        guard !device.ok, let machine = try? options.machine(of: lease) else { return device }
+    private func isGateway(_ address: AnyIPAddress, of lease: LeaseInfo) -> Bool {
+        !lease.isSelf && address == lease.block(in: .v4)?.base.advanced(by: 1)
+    }
+
+    /// A machine is pinged at its tunnel device, which has the subnet's base. The gateway's address exists only while
+    /// containers run there.
+    private func probedAddress(_ address: AnyIPAddress, of lease: LeaseInfo, isTyped: Bool) -> AnyIPAddress {
+        guard !isTyped, !lease.lacksDevice, isGateway(address, of: lease) else { return address }
+        return lease.block(in: .v4)?.base ?? address
+    }
+
+    /// Pings the machine outside the overlay, and returns the end of a sentence.
+    private func machineState(of lease: LeaseInfo, limit: Double) -> String {
+        guard let machine = try? options.machine(of: lease) else { return "" }
         let lacksBridge = lease.lacksDevice && lease.path?.isProven == true && lease.leaseClass != .used
         let reason =
             lacksBridge
             ? "with host-gw it has no address in the overlay until a container runs there"
             : "`leasectl doctor` says why"
-        result.message +=
-            EchoProbe.run(to: machine, limit: limit).ok
+        return EchoProbe.run(to: machine, limit: limit).ok
             ? "; its machine answers at \(machine): \(reason)" : ", nor from its machine at \(machine)"
-        return result
     }
 }
 

@@ -126,6 +126,29 @@ extension Integration {
             try await waitUntil("the block holds", pod.call(host).errors) { $0.contains("Connection refused") }
         }
 
+        @Test func `with --ip-masq and a policy to drop, Calico keeps its last place`() async throws {
+            let lab = try Lab(nodes: 1)
+            let node = lab.nodes[0]
+            node.options.extra = ["--ip-masq"]
+            try node.namespace.shell(
+                """
+                iptables -P FORWARD DROP; iptables -N cali-FORWARD
+                iptables -I FORWARD -m comment --comment cali:first -j cali-FORWARD
+                """)
+            try await node.bringUp()
+            let (pod, host) = (try node.addPod(), Pod(namespace: try lab.addHost("host"), address: "192.168.50.200"))
+            let server = try host.answerCallers(log: "\(lab.folder)/calls")
+            defer { withExtendedLifetime(server) {} }
+            try node.namespace.shell(
+                "iptables -A FORWARD -m comment --comment cali:last -m mark --mark 0x10000/0x10000 -j ACCEPT")
+            try await node.waitForRest()
+            #expect(try node.namespace.shell("iptables -S FORWARD | tail -n 1").output.contains("cali:last"))
+            try await pod.namespace.expectAnswer([node.address], from: host.address, 7_000)
+
+            try node.namespace.shell("iptables -A FORWARD -d \(host.address) -j REJECT")
+            try await waitUntil("the block holds", pod.call(host).errors) { $0.contains("Connection refused") }
+        }
+
         @Test func `DOCKER-USER loads alone, whatever rules follow Docker's`() async throws {
             let lab = try await Lab.cluster(nodes: 2)
             let (node, pod, other) = (lab.nodes[0], try lab.nodes[0].addPod(), try lab.nodes[1].addPod())

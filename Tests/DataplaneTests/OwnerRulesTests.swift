@@ -146,6 +146,15 @@ import Testing
         #expect(banned.script(for: try wanted(banned)) != nil)
     }
 
+    @Test(arguments: [[], [ban], ["FORWARD -j cali-FORWARD", "cali-FORWARD -p sctp -j DROP"]])
+    func `Felt's rules may stay above the rule that Calico keeps last`(first: [String]) throws {
+        let last = "FORWARD -m comment --comment \"cali:last\" -m mark --mark 0x10000/0x10000 -j ACCEPT"
+        let position = first.count { $0.hasPrefix("FORWARD") }
+        let rules = try wanted(tables(first + [last])).rules
+        #expect(!rules.isEmpty)
+        #expect(rules.allSatisfy { $0.positions.lowerBound <= position })
+    }
+
     @Test func `chains that call each other many times are copied once`() throws {
         let calls = (0..<30).flatMap { ["c\($0) -p tcp -j c\($0 + 1)", "c\($0) -p udp -j c\($0 + 1)"] }
         let tables = tables([Self.ban, "FORWARD -j c0"] + calls + ["c30 -i flannel.1 -j DROP"])

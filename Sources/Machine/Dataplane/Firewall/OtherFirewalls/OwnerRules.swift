@@ -140,7 +140,7 @@ struct OwnerRules {
             var outward = forWayOut
             let target = outward.acceptance(from: last, .allButPolicy, &wanted)
             let conditions = (treatsAllAlike ? [] : packets.answers) + packets.wayOut + packets.lastingWayOut
-            wanted.add(conditions, to: target, in: base, of: table, at: last...last)
+            wanted.add(conditions, to: target, in: base, of: table, at: last < rules.count ? last...last : toleratedEnd)
         } else {
             wanted.add(packets.lastingWayOut, in: base, of: table, at: toleratedEnd)
         }
@@ -236,6 +236,7 @@ struct OwnerRules {
 
     /// Calico and kube-router put their rules first again and again, so Felt's may stay behind those.
     private mutating func tolerated(from position: Int) -> ClosedRange<Int> {
+        guard position < rules.count else { return toleratedEnd }
         let ahead = Array(rules.dropFirst(position)).prefix { rule in
             let summary = authors.summary(of: rule)
             return summary.isGenerated && !summary.hasOwnersRule && !authors.isDockers(rule)

@@ -7,6 +7,7 @@
 //   FELT_FAULT_POWER=1       undoes everything that was not synced before the process ends, like a power cut
 //   FELT_FAULT_ERROR=FILE    while FILE contains an errno, operations on watched files fail with it
 //   FELT_FAULT_STALL=FILE    while FILE exists, syncs of watched files do not return
+//   FELT_FAULT_FLOWS=FILE    while FILE exists, requests for the kernel's tracked flows fail
 //   FELT_FAULT_CLOCK=FILE    shifts CLOCK_REALTIME by the number of seconds in FILE, which is read once a second;
 //                            the monotonic and boot clocks stay unchanged
 //
@@ -17,6 +18,7 @@
 #include <errno.h>
 #include <fcntl.h>
 #include <limits.h>
+#include <linux/netlink.h>
 #include <pthread.h>
 #include <signal.h>
 #include <stdarg.h>
@@ -24,6 +26,7 @@
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
+#include <sys/socket.h>
 #include <sys/stat.h>
 #include <sys/syscall.h>
 #include <sys/time.h>
@@ -265,6 +268,20 @@ int link(const char *from, const char *to) {
 
 int unlink(const char *name) {
     ON_NAME(name, (int)syscall(SYS_unlinkat, AT_FDCWD, name, 0));
+}
+
+// Netlink.
+
+ssize_t sendto(int socket, const void *bytes, size_t count, int flags, __CONST_SOCKADDR_ARG to, socklen_t length) {
+    const char *flows_file = getenv("FELT_FAULT_FLOWS");
+    int is_netlink = length == sizeof(struct sockaddr_nl) && count >= sizeof(struct nlmsghdr);
+    // 0x101 is IPCTNL_MSG_CT_GET of NFNL_SUBSYS_CTNETLINK.
+    if (flows_file != NULL && is_netlink && ((const struct nlmsghdr *)bytes)->nlmsg_type == 0x101 &&
+        access(flows_file, F_OK) == 0) {
+        errno = ENOMEM;
+        return -1;
+    }
+    return REAL(sendto)(socket, bytes, count, flags, to, length);
 }
 
 // The wall clock.

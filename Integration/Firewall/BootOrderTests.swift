@@ -1,5 +1,6 @@
 internal import Addressing
 internal import Glibc
+internal import TestNeeds
 import Testing
 
 extension Node {
@@ -169,6 +170,31 @@ extension Integration {
             let daemon = try #require(node.daemon)
             daemon.signal(SIGSTOP)
             try await expectRevival(of: "running", from: node.addNetwork(2)) { daemon.signal(SIGCONT) }
+        }
+
+        @Test(.needs(.noSanitizer)) func `a failed listing of flows is repeated`() async throws {
+            let lab = try Lab(nodes: 2)
+            let node = lab.nodes[0]
+            let fault = "\(node.folder)/flows"
+            node.options.environment = try FaultLibrary(in: lab.folder).environment(["FLOWS": fault])
+            try node.setBridgeNetfilter(true)
+            try await lab.joinByToken(.vxlan, flags: ["--ip-masq"])
+            try writeText("#connected \(node.pods[0].address) 172.18.1.2\n", to: "\(node.runFolder)/names.d/script")
+            let far = lab.nodes[1].pods[0]
+            let box = try await lab.mailbox(in: far.namespace)
+            try await node.waitForRest()
+
+            let daemon = try #require(node.daemon)
+            daemon.signal(SIGSTOP)
+            let flow = try node.addNetwork(1).keepSending("early", to: far.address, in: lab)
+            try await node.waitForFlow(to: far.address)
+            try writeText("", to: fault)
+            daemon.signal(SIGCONT)
+            try await node.waitForRest()
+            #expect(!box.messages.contains("early"))
+            unlink(fault)
+            try await waitUntil("the flow passes", box.messages) { $0.contains("early") }
+            try flow.stop()
         }
 
         @Test func `a new network ends no other flow`() async throws {

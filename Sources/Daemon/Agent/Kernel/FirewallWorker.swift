@@ -138,7 +138,9 @@ actor BridgeWorker {
     func reviewFlows() async {
         guard !isReviewing else { return }
         isReviewing = true
-        while bridges.hasUnreviewedFlows { await Threads.run { [bridges] in bridges.reviewFlows() } }
+        while bridges.hasUnreviewedFlows {
+            guard await Threads.run({ [bridges] in bridges.reviewFlows() }) else { break }
+        }
         isReviewing = false
     }
 }

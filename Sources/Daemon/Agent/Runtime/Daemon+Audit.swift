@@ -10,6 +10,8 @@ extension Daemon {
         // nftables notifies about every change, iptables-legacy about none.
         feedRouting(.audit(hasSilentFirewall: OtherFirewalls.hasLegacyTables))
         watchConnections()
+        // Repeats a review that has failed.
+        if routing.reconciler.firewall != nil { Task { await context.firewall.bridges.reviewFlows() } }
         readChecksumErrors()
         if !routing.guests.isEmpty || routing.guestProblem != nil {
             Task { [weak self, store = context.store] in await self?.feedRouting(.guests(await store.readGuests())) }

@@ -110,19 +110,30 @@ package final class TrustedBridges: Sendable {
     /// Forgets the flows to peers that began before their bridge was trusted. They are tracked without having passed the
     /// rules for NAT, so they would stay dead for as long as they send. Call this once those rules are in place. It may
     /// take a second, and `update` does not wait for it.
-    package func reviewFlows() {
+    /// - Returns: false if the kernel has refused. The bridges are then left to the next call.
+    package func reviewFlows() -> Bool {
         let (bridges, plan) = state.withLock { state in
             defer { state.reviewed = state.indexes }
             return (state.indexes.subtracting(state.reviewed), state.plan)
         }
-        guard var netlink = try? NetlinkSocket() else { return }
-        let routes = (try? netlink.allRoutes { bridges.contains($0.interfaceIndex) }) ?? []
+        do {
+            try Self.forgetFlows(from: bridges, plan)
+            return true
+        } catch {
+            state.withLock { $0.reviewed.subtract(bridges) }
+            return false
+        }
+    }
+
+    private static func forgetFlows(from bridges: Set<Int32>, _ plan: FirewallPlan?) throws {
+        var netlink = try NetlinkSocket()
+        let routes = try netlink.allRoutes { bridges.contains($0.interfaceIndex) }
         for rules in [plan?.runtimes, plan?.forIPv6?.runtimes].compactMap(\.self) {
             let network = rules.network
             let sources = routes.map(\.destination).filter { $0.family == network.family && !network.contains($0) }
-            // The flows end by themselves on a kernel that cannot list them.
-            guard !sources.isEmpty, var socket = try? FirewallSocket(network.family) else { continue }
-            try? socket.forgetFlows { flow in
+            guard !sources.isEmpty else { continue }
+            var socket = try FirewallSocket(network.family)
+            try socket.forgetFlows { flow in
                 let isForPeer =
                     network.contains(flow.destination) && rules.ownSubnet?.contains(flow.destination) != true
                 return isForPeer && !flow.isAnsweredOrTranslated && sources.contains { $0.contains(flow.source) }

@@ -204,7 +204,7 @@ let package = Package(
             name: "AgentTests",
             dependencies: [
                 "Agent", "Routing", "Gossip", "Access", "Paths", "LeaseLedger", "LeaseStore", "Dataplane", "Addressing",
-                "ControlAPI", "POSIX", "Simulation", logging, crypto,
+                "ControlAPI", "POSIX", "Simulation", "NetworkTestSupport", logging, crypto,
             ]),
         .testTarget(
             name: "DiagnosisTests", dependencies: ["Diagnosis", "Addressing", "ControlAPI", "POSIX", "TestSupport"]),

@@ -94,6 +94,8 @@ struct NotificationSocket: ~Copyable {
             } catch {
                 switch error.code {
                 case EAGAIN: continue
+                // Memory is short, or the limit of open files is too low. Both may pass.
+                case _ where error.call == "poll": sleep(1)
                 case ENOBUFS, EMSGSIZE: return overrun
                 default: throw NetlinkError(operation: "read netlink notifications", code: error.code)
                 }

@@ -1,7 +1,9 @@
 import Addressing
 import Glibc
 import Logging
+import NetworkTestSupport
 import Synchronization
+import TestNeeds
 import Testing
 
 @testable import Agent
@@ -14,6 +16,24 @@ import Testing
         // Broadcasts need SO_BROADCAST (socket(7)), which this socket does not set.
         #expect(socket.send([1], to: try Self.loopback("255.255.255.255", port: 9)) == EACCES)
         #expect(socket.counters["sendFailures"] == 1)
+    }
+
+    @Test(
+        .needs(.namespaces, .programs("nft")),
+        arguments: [("::1", "icmpv6 type admin-prohibited"), ("127.0.0.1", "icmp type prot-unreachable")])
+    func `one peer's ICMP error costs another peer no datagram`(address: String, error: String) throws {
+        try inPrivateNamespace {
+            let chain = "chain c { type filter hook input priority 0; udp dport 9 reject with \(error); }"
+            try shell("ip link set lo up && nft 'table inet wall { \(chain); }'")
+            let socket = try UDPSocket(binding: try Self.loopback(address))
+            let other = try UDPSocket(binding: try Self.loopback(address))
+            #expect(socket.send([1], to: try Self.loopback(address, port: 9)) == 0)
+            var waited = pollfd(fd: socket.descriptor, events: 0, revents: 0)
+            try #require(poll(&waited, 1, 10_000) == 1, "the error has arrived")
+            #expect(socket.send([2], to: other.localEndpoint) == 0)
+            waited = pollfd(fd: other.descriptor, events: Int16(POLLIN), revents: 0)
+            #expect(poll(&waited, 1, 10_000) == 1)
+        }
     }
 
     private static func loopback(_ text: String = "127.0.0.1", port: UInt16 = 0) throws -> Endpoint {

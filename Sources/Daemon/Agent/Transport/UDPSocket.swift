@@ -97,8 +97,11 @@ package final class UDPSocket: Sendable {
             if sent == bytes.count { return 0 }
             code = errno
             switch code {
-            // The call reports the pending error of an earlier datagram, perhaps to another destination.
-            case EINTR, ECONNREFUSED, EHOSTUNREACH, ENETUNREACH: continue
+            // The call reports the pending error of an earlier datagram, perhaps to another destination. These
+            // are the codes that the kernel gives to errors of ICMP and ICMPv6.
+            case ECONNREFUSED, EHOSTUNREACH, ENETUNREACH, EHOSTDOWN, ENONET, EACCES: continue
+            case EMSGSIZE, ENOPROTOOPT, EOPNOTSUPP, EPROTO: continue
+            case EINTR: continue
             case EAGAIN, ENOBUFS:
                 counts.withLock { $0.sendsWithoutRoom += 1 }
                 return 0
@@ -144,7 +147,8 @@ package final class UDPSocket: Sendable {
             waited[3].fd = other?.descriptor ?? -1
             let ready = poll(&waited, nfds_t(waited.count), timeout)
             guard ready > 0 else {
-                guard ready == 0 || errno == EINTR else { return }
+                // poll(2) fails while memory is short, or the limit of open files is below its number of descriptors.
+                if ready < 0, errno != EINTR { usleep(100_000) }
                 continue
             }
             if waited[2].revents != 0 {

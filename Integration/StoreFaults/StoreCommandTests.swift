@@ -33,6 +33,13 @@ extension Integration {
             #expect(refused.status == .exited(64) && refused.errors.contains(copy), "\(refused)")
         }
 
+        @Test func `paths may begin with two slashes`() async throws {
+            let lab = try await Lab.cluster(nodes: 1)
+            let copy = "/\(lab.folder)/copy.db"
+            try lab.nodes[0].leasectl.must("backup", copy)
+            try Leasectl(socket: "/nonexistent", database: copy).must("db", "check")
+        }
+
         @Test func `another node of the cluster can import an export, and a changed record is refused`() async throws {
             let lab = try await Lab.cluster(nodes: 2)
             let (source, target) = (lab.nodes[0], lab.nodes[1])

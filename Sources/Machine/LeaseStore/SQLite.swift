@@ -35,7 +35,8 @@ struct Connection: ~Copyable {
     /// A path as SQLite's URI (sqlite.org/uri.html).
     static func uri(_ path: String, _ access: Access) -> String {
         let escaped = path.replacing("%", with: "%25").replacing("?", with: "%3f").replacing("#", with: "%23")
-        let file = "file:" + (path.hasPrefix("/") ? "" : "./") + escaped
+        // The empty host keeps a path that begins with two slashes from being read as a host.
+        let file = (path.hasPrefix("/") ? "file://" : "file:./") + escaped
         return switch access {
         case .immutable: file + "?immutable=1"
         case .readOnly: file + "?mode=ro"

@@ -75,7 +75,7 @@ package struct GossipConfiguration: Sendable {
         self.randomSeed = randomSeed
     }
 
-    func memberLimit(subnets: Int) -> Int { maxMembers ?? max(4_096, 2 * subnets) }
+    func memberLimit(subnets: Int) -> Int { maxMembers ?? RecordTable.maxPeers(subnets: subnets) }
 }
 
 /// When a node without stored network settings may choose them, and so create a cluster.

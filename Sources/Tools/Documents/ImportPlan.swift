@@ -40,6 +40,14 @@ package struct ImportPlan {
             known[nodeID] = version
             peers.append(peer)
         }
+        let limit = RecordTable.maxPeers(subnets: (settings ?? state.settings)?.pool.count ?? 0)
+        guard known.count <= max(limit, state.peers.count) else {
+            throw DocumentError(
+                target.document, at: "records",
+                "would give this node \(known.count) other members, and the limit is \(limit); "
+                    + "remove records from the file",
+                kind: .conflict)
+        }
         for peer in peers {
             let claim = peer.record.claim.map { ", \($0.subnet)" } ?? ", no subnet"
             lines.append("take the record of \(peer.record.record.name) (\(peer.record.nodeID.short))\(claim)")

@@ -12,6 +12,9 @@ package struct RecordTable: Sendable {
         case known
     }
 
+    /// How many other members a node keeps, in a pool of this size.
+    package static func maxPeers(subnets: Int) -> Int { max(4_096, 2 * subnets) }
+
     private var records = OverlayDictionary<NodeID, SignedRecord>()
     private var buckets: [[NodeID]] = Array(repeating: [], count: TableHash.bucketCount)
     /// The nodes that claim each subnet.

@@ -52,7 +52,7 @@ import Testing
         (#""EnableIPv6": 0"#, ["EnableIPv6"]),
         (#""EnableIPv4": false"#, ["EnableIPv4"]),
         (#""Backend": "vxlan""#, ["Backend", "object"]),
-        (#""Backend": {"Type": "udp"}"#, ["Type", "udp", "host-gw"]),
+        (#""Backend": {"Type": "udp"}"#, ["Type", "udp", "host-gw", "--backend auto"]),
         (#""Backend": {"Type": "wireguard", "PSK": "x"}"#, ["PSK", "pre-shared"]),
         (#""Backend": {"Type": "vxlan", "VNID": 1}"#, ["VNID", "unknown key"]),
         (#""Backend": {"VNI": 0}"#, ["VNI", "16777215"]), (#""Backend": {"VNI": 16777216}"#, ["VNI", "16777215"]),

@@ -152,7 +152,9 @@ package struct FlannelConfiguration: Sendable {
         func backend() throws(Note) -> Note {
             let type = try text().lowercased()
             guard ["vxlan", "host-gw", "wireguard", "alloc"].contains(type) else {
-                throw note("Felt has no backend \(quoted(type)); it has vxlan, host-gw, wireguard and alloc")
+                throw note(
+                    "Felt takes no \(quoted(type)) here; write vxlan, host-gw, wireguard or alloc, or remove Type and "
+                        + "start feltd with --backend auto")
             }
             return note(type)
         }

@@ -137,6 +137,16 @@ import Testing
         #expect(run.errors.contains("ends in a comment") == isNoted, "\(run)")
     }
 
+    @Test func `the watcher's commands can notify the service manager too`() throws {
+        let feltd = try cluster.serve()
+        defer { feltd.stop() }
+        let command = "echo $NOTIFY_SOCKET >\(folder)/seen; kill $PPID"
+        _ = try LeasectlRun(
+            ["alert", "--after", "0", "--run", command, "--heartbeat", command, "--socket", feltd.path],
+            environment: ["NOTIFY_SOCKET": "\(folder)/notify"])
+        #expect(try Files.read("\(folder)/seen") == Array("\(folder)/notify\n".utf8))
+    }
+
     @Test func `a metered machine does not watch`() throws {
         cluster.metered[1] = 0
         #expect(try watch().contains("on an unmetered machine"))

@@ -42,6 +42,30 @@ package enum Socket {
     }
 }
 
+extension Socket {
+    /// Sends a state to the service manager (sd_notify(3)).
+    /// - Parameter path: the value of NOTIFY_SOCKET.
+    /// - Returns: 0, or the errno. EAGAIN if the socket has no room and the caller does not wait.
+    package static func notifyServiceManager(_ state: String, at path: String?, waits: Bool = true) -> Int32 {
+        var address = sockaddr_un()
+        address.sun_family = sa_family_t(AF_UNIX)
+        var bytes = Array((path ?? "").utf8)
+        guard !bytes.isEmpty, bytes.count < MemoryLayout.size(ofValue: address.sun_path) else { return EINVAL }
+        // A name that begins with @ is abstract: its first byte is zero.
+        if bytes.first == UInt8(ascii: "@") { bytes[0] = 0 }
+        withUnsafeMutableBytes(of: &address.sun_path) { $0.copyBytes(from: bytes) }
+        let length = socklen_t(MemoryLayout<sa_family_t>.size + bytes.count + (bytes.first == 0 ? 0 : 1))
+        let socket = open(AF_UNIX, SOCK_DGRAM, isBlocking: waits)
+        guard socket >= 0 else { return errno }
+        defer { close(socket) }
+        return withUnsafePointer(to: address) { pointer in
+            pointer.withMemoryRebound(to: sockaddr.self, capacity: 1) {
+                sendto(socket, state, state.utf8.count, Int32(MSG_NOSIGNAL), $0, length) < 0 ? errno : 0
+            }
+        }
+    }
+}
+
 extension Descriptor {
     package init(socket family: Int32, _ type: __socket_type, protocol: Int32 = 0) throws(SystemFailure) {
         self.init(owning: Int32(try systemCall("socket") { Int(Socket.open(family, type, protocol: `protocol`)) }))

@@ -13,7 +13,7 @@ package struct ServiceManager: Sendable {
     package init(path: String? = Self.variable("NOTIFY_SOCKET"), watchdog: Duration? = Self.watchdogOfEnvironment) {
         self.path = path
         self.watchdog = watchdog
-        backlog = WriteQueue(maxBytes: 16 << 10) { _ = Self.send($0, to: path, waits: true) }
+        backlog = WriteQueue(maxBytes: 16 << 10) { _ = Socket.notifyServiceManager($0, at: path) }
     }
 
     /// Whether a service manager has started this process.
@@ -44,34 +44,8 @@ package struct ServiceManager: Sendable {
     /// - Returns: whether the message was sent, or waits to be sent.
     @discardableResult
     package func notify(_ state: String) -> Bool {
-        let outcome = backlog.isIdle ? Self.send(state, to: path, waits: false) : .noRoom
-        if outcome == .noRoom { backlog.append(state) }
-        return outcome != .failed
-    }
-
-    private enum Outcome { case sent, noRoom, failed }
-
-    private static func send(_ state: String, to path: String?, waits: Bool) -> Outcome {
-        guard let path, !path.isEmpty else { return .failed }
-        var address = sockaddr_un()
-        address.sun_family = sa_family_t(AF_UNIX)
-        var bytes = Array(path.utf8)
-        guard bytes.count < MemoryLayout.size(ofValue: address.sun_path) else { return .failed }
-        // A name that begins with @ is abstract: its first byte is zero.
-        if bytes.first == UInt8(ascii: "@") { bytes[0] = 0 }
-        withUnsafeMutableBytes(of: &address.sun_path) { $0.copyBytes(from: bytes) }
-        let length = socklen_t(MemoryLayout<sa_family_t>.size + bytes.count + (bytes.first == 0 ? 0 : 1))
-        let socket = Socket.open(AF_UNIX, SOCK_DGRAM)
-        guard socket >= 0 else { return .failed }
-        defer { close(socket) }
-        let flags = Int32(MSG_NOSIGNAL) | (waits ? 0 : Int32(MSG_DONTWAIT))
-        let message = Array(state.utf8)
-        let sent = withUnsafePointer(to: address) { pointer in
-            pointer.withMemoryRebound(to: sockaddr.self, capacity: 1) {
-                sendto(socket, message, message.count, flags, $0, length)
-            }
-        }
-        if sent == message.count { return .sent }
-        return errno == EAGAIN ? .noRoom : .failed
+        let code = backlog.isIdle ? Socket.notifyServiceManager(state, at: path, waits: false) : EAGAIN
+        if code == EAGAIN { backlog.append(state) }
+        return code == 0 || code == EAGAIN
     }
 }

@@ -63,7 +63,8 @@ struct AlertWatcher {
 
     mutating func watch() throws -> Never {
         _ = try checkStart()
-        Self.notifyReadiness()
+        // Lets `systemctl start` return. If the watcher ends before this, that command fails.
+        _ = Socket.notifyServiceManager("READY=1", at: ProcessInfo.processInfo.environment["NOTIFY_SOCKET"])
         load()
         while true {
             let nextSurvey = ContinuousClock.now + Self.interval
@@ -87,17 +88,6 @@ struct AlertWatcher {
         guard status.names == nil, status.ready, !expected.isEmpty else { return status.node }
         throw ControlError(
             .badRequest, "--expect needs names, and \(status.node)'s feltd has --no-names; remove either")
-    }
-
-    /// Lets `systemctl start` return (sd_notify(3)). If the watcher ends before this, that command fails.
-    private static func notifyReadiness() {
-        guard let address = getenv("NOTIFY_SOCKET").flatMap({ UnixSocketAddress(path: String(cString: $0)) }) else {
-            return
-        }
-        unsetenv("NOTIFY_SOCKET")
-        let socket = Socket.open(AF_UNIX, SOCK_DGRAM)
-        defer { close(socket) }
-        _ = address.withPointer { sendto(socket, "READY=1", 7, 0, $0, $1) }
     }
 
     /// Returns feltd's status, or nil if feltd does not answer.

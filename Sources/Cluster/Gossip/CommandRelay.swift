@@ -102,7 +102,9 @@ struct CommandRelay: Sendable {
         guard liveness.isLive else { return [.ended(number, .absent)] }
         guard pending.count < Self.maxPending, pending[number] == nil else { return [.ended(number, .unanswered)] }
         let interval = max(Self.minInterval, roundTrip.timeout)
-        let attempts = Int((max(Self.minTimeout, roundTrip.failureTimeout) / interval).rounded(.up))
+        var attempts = Int((max(Self.minTimeout, roundTrip.failureTimeout) / interval).rounded(.up))
+        // A command must arrive twice: once to be carried out, and again when it is on the disk.
+        if case .command(_, dryRun: false) = request { attempts *= 2 }
         pending[number] = Pending(
             request: request, target: target, attemptsLeft: attempts, interval: interval, nextAttempt: now)
         return advance(now)

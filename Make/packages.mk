@@ -80,7 +80,7 @@ test-image: image machine-deps runtimes $(FORMER_DEB)
 
 # Follows the guide's page for Kubernetes on three nodes, beside a machine with the package.
 test-kubernetes: image machine-deps application-deps
-	for part in new boot flannel unanswered; do \
+	for part in new boot flannel unanswered keys; do \
 	    FELT_SUITE=trixie Packaging/scripts/test-kubernetes.sh \
 	        $(DEB_OUTPUT)/felt_"$$($(RELEASE)/leasectl --version)"_*.deb .build/image .build/kubernetes/bin $$part || exit; \
 	done

@@ -1,4 +1,3 @@
-internal import Glibc
 import Testing
 
 extension Lab {
@@ -41,7 +40,7 @@ extension Integration {
                 #expect(status.peers.alive == 2 && status.ready && status.cluster == before.cluster)
                 #expect(!node.log.contains("unreachable"), "nobody was lost on the way")
             }
-            // The key file still names only the old key. It has not changed, so the rotation stands.
+            // The key file still names only the old key. The rotation stands.
             try await lab.nodes[1].restart()
             try await lab.waitKeys(lab.nodes, sealing: new.id, holding: [new.id])
             #expect(try node.leasectl.list().map(\.subnet).sorted() == leases)
@@ -138,27 +137,6 @@ extension Integration {
             try await lab.waitKeys(lab.nodes, sealing: third, holding: [third])
             try await away.waitReady()
             #expect(try away.subnetEnv().subnet == subnet, "its lease was its own all the time")
-        }
-
-        @Test func `a changed key file is applied on SIGHUP, and spreads`() async throws {
-            let lab = try Lab(nodes: 2)
-            lab.configure()
-            let (node, file) = (lab.nodes[0], "\(lab.nodes[0].folder)/key")
-            node.options.keyFile = file
-            let old = try readText(lab.keyFile)
-            try writeText(old, to: file)
-            try await lab.nodes.bringUp()
-            let first = try node.leasectl.keys().sealing
-            try lab.writeKey(to: file)
-            try writeText(readText(file) + old, to: file)
-            try #require(node.daemon).signal(SIGHUP)
-            try await waitUntil("n1 seals with the new key", node.leasectl.keys().sealing) { $0 != first }
-            let second = try node.leasectl.keys().sealing
-            try await lab.waitKeys(lab.nodes, sealing: second, holding: [first, second])
-            try writeText("not a key\n", to: file)
-            try #require(node.daemon).signal(SIGHUP)
-            try await waitUntil("the log says what is wrong", node.log) { $0.contains("key-file-unreadable") }
-            #expect(try node.leasectl.keys().sealing == second)
         }
     }
 }

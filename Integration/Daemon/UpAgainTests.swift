@@ -216,7 +216,7 @@ extension Integration {
             try lab.writeKey(to: "\(lab.folder)/wrong")
             let refused = try paste("feltd up --key-file \(lab.folder)/wrong", on: machine)
             #expect(refused.status == .exited(1), "\(refused)")
-            #expect(refused.errors.contains("holds no key of this machine's cluster"), "\(refused)")
+            #expect(refused.errors.contains("this machine's cluster never had"), "\(refused)")
             #expect(try starts(on: machine) == 1)
             let accepted = try paste("feltd up --key-file \(lab.keyFile)", on: machine)
             #expect(accepted.succeeded, "\(accepted)")
@@ -232,36 +232,21 @@ extension Integration {
             try writeText(try #require(new.key), to: file)
         }
 
-        @Test func `after a missed rotation, a wrong key file leaves no trace, and the right one works`() async throws {
+        @Test func `after a missed rotation, a key file is refused, and the advised token works`() async throws {
             let (lab, machine) = try await member()
             #expect(try paste("systemctl stop feltd.service", on: machine).succeeded)
             try await waitUntil("it is missed", lab.nodes[0].leasectl.status().peers.alive) { $0 == 0 }
             try rotateKey(on: lab.nodes[0], into: "\(lab.folder)/current")
-            let command = "feltd up --key-file \(lab.folder)/current"
-            #expect(try paste(command, on: machine).errors.contains("start feltd and try again"))
-            #expect(try paste("systemctl start feltd.service", on: machine).succeeded)
-            try await waitUntil("feltd answers", try? machine.node.leasectl.status().ready) { $0 == true }
-
-            let digests = ["sh", "-c", "sha256sum /etc/felt/* /var/lib/felt/keys*"]
-            let before = try machine.mustRun(digests).output
-            try lab.writeKey(to: "\(lab.folder)/wrong")
-            // The signal saves the minute's wait, once feltd has stored the wrong key.
-            let script = """
-                cp /var/lib/felt/keys /run/keys
-                feltd up --key-file \(lab.folder)/wrong &
-                while cmp -s /var/lib/felt/keys /run/keys; do sleep 0.1; done
-                kill $!; wait $!
-                """
-            let tried = try paste(script, on: machine)
-            #expect(tried.errors.contains("restored the keys"), "\(tried)")
-            try await waitUntil("feltd answers", try? machine.node.leasectl.status().ready) { $0 == true }
-            #expect(try machine.mustRun(digests).output == before)
+            let refused = try paste("feltd up --key-file \(lab.folder)/current", on: machine)
+            let advice = try #require(refused.errors.firstMatch(of: /`echo TOKEN (.*)`/), "\(refused)").1
 
             let current = try lab.nodes[0].leasectl.keys().sealing
-            let up = try paste(command, on: machine)
+            let token = try lab.nodes[0].leasectl.must("token").lines[0]
+            let up = try paste("echo \(token) \(advice)", on: machine)
             #expect(up.succeeded, "\(up)")
             try machine.mustRun(["ping", "-c", "1", "-w", "10", lab.nodes[0].addPod().address])
-            for node in lab.nodes { #expect(try node.leasectl.keys().keys.map(\.id) == [current]) }
+            try await lab.waitKeys([lab.nodes[0]], sealing: current, holding: [current])
+            try await waitUntil("it has caught up", machine.node.leasectl.keys().keys.map(\.id)) { $0 == [current] }
         }
 
         @Test func `a machine that has left is told to use a token, and carries no key between clusters`() async throws
@@ -276,12 +261,11 @@ extension Integration {
             let token = try other.leasectl.must("token").lines[0]
             #expect(try paste("feltd up --key-file \(lab.keyFile) && leasectl leave --wait", on: machine).succeeded)
 
-            let mixed = try paste("echo \(token) | feltd up --join -", on: machine)
-            #expect(mixed.errors.contains("join with --unset key-file"), "\(mixed)")
             let refused = try paste("feltd up --key-file \(lab.folder)/other --join \(other.address)", on: machine)
-            let advice = try #require(refused.errors.firstMatch(of: /`echo TOKEN (.*)`/), "\(refused)").1
-            let moved = try paste("echo \(token) \(advice)", on: machine)
+            #expect(refused.errors.contains("echo TOKEN"), "\(refused)")
+            let moved = try paste("echo \(token) | feltd up --join -", on: machine)
             #expect(moved.succeeded, "\(moved)")
+            #expect(moved.output.contains("Note: this machine ignores a key in its key file"), "\(moved)")
             try machine.mustRun(["ping", "-c", "1", "-w", "10", other.addPod().address])
             #expect(try [lab.nodes[0], other, machine.node].map { try $0.leasectl.keys().keys.map(\.id) } == keys)
         }
@@ -290,26 +274,23 @@ extension Integration {
             let lab = try await Lab.cluster(nodes: 1)
             let machine = try await Machine(lab.addNode())
             let join = "feltd up --name shop --key-file /etc/key --join \(lab.nodes[0].address)"
-            let doctor = try paste("cp -p \(lab.keyFile) /etc/key; \(join); rm /etc/key; leasectl doctor", on: machine)
+            let steps = "cp -p \(lab.keyFile) /etc/key; \(join); rm /etc/key; feltd up --mtu 1400 && leasectl doctor"
+            let doctor = try paste(steps, on: machine)
             let advice = try #require(doctor.output.firstMatch(of: /restore the file[^`]*`([^`]*)`/), "\(doctor)").1
             let up = try paste(String(advice), on: machine)
             #expect(up.succeeded, "\(up)")
             try machine.mustRun(["ping", "-c", "1", "-w", "10", lab.nodes[0].addPod().address])
         }
 
-        @Test func `the manual brings back a machine that a wrong key file has cut off`() async throws {
+        @Test func `the manual brings back a machine that has removed the cluster's key`() async throws {
             let (lab, machine) = try await member()
-            let file = "\(lab.folder)/current"
-            // The machine's stored token keeps the key that this removes.
-            try rotateKey(on: lab.nodes[0], into: file)
-            #expect(try paste("feltd up --key-file \(file)", on: machine).succeeded)
             let before = try machine.node.leasectl.status()
             let current = try machine.node.leasectl.keys().sealing
-            try lab.writeKey(to: file)
-            #expect(try paste("systemctl stop feltd.service; systemctl start feltd.service", on: machine).succeeded)
-            try await waitUntil("it has lost the key", (try? machine.node.leasectl.keys().sealing) ?? current) {
-                $0 != current
-            }
+            // Release 0.5.1 did this to a machine with a wrong key file.
+            try lab.nodes[0].stop()
+            try await waitUntil("it is alone", machine.node.leasectl.status().peers.alive) { $0 == 0 }
+            try rotateKey(on: machine.node, into: "\(lab.folder)/wrong")
+            try await lab.nodes[0].bringUp()
 
             let token = try lab.nodes[0].leasectl.must("token").lines[0]
             let steps = try DocumentationBlock.labelled("wrong key")[0].text.replacing("TOKEN", with: token)

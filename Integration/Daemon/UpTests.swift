@@ -84,7 +84,7 @@ extension Integration {
             }
 
             // The service is not touched for an edit with which it would not start again.
-            for line in ["FELTD_BACKEND=host-gw", "FELTD_KEY_FILE=/etc/felt/none"] {
+            for line in ["FELTD_BACKEND=host-gw", "FELTD_VNI=7"] {
                 let refused = try up(on: machine, defaults: line)
                 #expect(refused.status == .exited(64), "\(refused)")
                 #expect(refused.errors.contains("feltd was not restarted"), "\(refused)")

@@ -2,7 +2,7 @@
 # Follows Documentation/guide/kubernetes.md on Debian machines. 1 is a node with the control plane, and 2 and 3 are further
 # nodes. 4 has the package and Docker.
 #
-# Usage: test-kubernetes.sh PACKAGE IMAGE_FOLDER PROGRAMS new|boot|flannel|unanswered
+# Usage: test-kubernetes.sh PACKAGE IMAGE_FOLDER PROGRAMS new|boot|flannel|unanswered|keys
 #   IMAGE_FOLDER  what image.sh has written
 #   PROGRAMS      a folder with etcd and the programs of Kubernetes
 # Needs what machines.sh needs, and the CNI plugins in /usr/lib/cni.
@@ -166,8 +166,7 @@ test_new() {
     until_true kubectl get node shop3
     start_pod 3
     expect_connected 1 3
-    for machine in 1 2 3; do until_true on $machine 'test ! -e /var/lib/kube-felt/new-node'; done
-    step "a later node joins, and no node would discard its keys any more"
+    step "a later node joins"
 
     quietly kubectl expose pod web2-0 --port 80 --cluster-ip 10.96.0.80
     for machine in 1 2 3; do until_true fetches $machine 10.96.0.80; done
@@ -373,6 +372,58 @@ test_unanswered() {
     for machine in 2 3; do start_pod $machine; done
     for machine in 2 3; do expect_connected 1 $machine; done
     step "after ten minutes they have created no cluster, and join with an open port and the right key"
+}
+
+# MARK: Keys
+
+leasectl() { kubectl -n kube-system exec "$(felt_pod "$1")" -- leasectl "${@:2}"; } # machine, arguments
+has_only_key() { [ "$(leasectl "$1" key list -o name 2>/dev/null)" = "$2" ]; } # machine, the key's ID
+ignores_key() { { leasectl "$1" status -o jsonl 2>/dev/null || true; } | grep key-file-ignored; } # machine
+restart_felt() {
+    quietly kubectl -n kube-system rollout restart daemonset/felt
+    quietly admin 'kubectl -n kube-system rollout status daemonset/felt --timeout=5m'
+}
+
+test_keys() {
+    local old new subnet
+    start_node 2
+    until_true kubectl get node shop2
+    follow install NODES=192.168.60.1
+    for machine in 1 2; do start_pod $machine; done
+    expect_connected 1 2
+    old=$(leasectl 1 key list -o name)
+    quietly set_key "$(head -c 32 /dev/urandom | base64 | base64)"
+    restart_felt
+    for machine in 1 2; do
+        until_true ignores_key $machine
+        has_only_key $machine "$old" || fail "the Secret has changed the keys of node $machine"
+    done
+    expect_connected 1 2
+    step "another key in the Secret changes nothing, and status says so"
+
+    subnet=$(on 2 'cat /run/felt/subnet.env')
+    power_off 2
+    new=$(leasectl 1 key add --generate -o name)
+    quietly leasectl 1 key use "$new" --force
+    quietly leasectl 1 key remove "$old" --force
+    follow renew "MEMBER=$(felt_pod 1)"
+    start_node 2
+    until_true ignores_key 2
+    has_only_key 2 "$old" || fail "the Secret has changed the keys of node 2"
+    follow return "MEMBER=$(felt_pod 1) NODE=shop2"
+    until_true has_only_key 2 "$new"
+    expect_connected 1 2
+    [ "$(on 2 'cat /run/felt/subnet.env')" = "$subnet" ] || fail "the subnet has changed"
+    step "a node that has missed a rotation returns with a token, and keeps its subnet"
+
+    follow renew "MEMBER=$(felt_pod 1)"
+    restart_felt
+    start_node 3
+    until_true kubectl get node shop3
+    start_pod 3
+    expect_connected 2 3
+    for machine in 1 2 3; do fails ignores_key $machine || fail "node $machine still warns"; done
+    step "without the token it stays a member, and the renewed Secret admits a new node"
 }
 
 mkdir "$work/lab"

@@ -176,6 +176,8 @@ package struct StatusInfo: Codable, Hashable, Sendable {
     package var store: Store
     /// The ids of the cluster's keys, and the nodes that hold each. Nil in an insecure cluster.
     package var keys: KeyRingInfo?
+    /// The ids of the keys in --key-file that the cluster has never had. Nil if there are none.
+    package var unknownKeys: [String]?
     /// The machines of --join. Nil from an older daemon.
     package var seeds: [HostPort]?
     /// Banned nodes, by name or nodeID.

@@ -213,7 +213,8 @@ struct Newcomer {
             !reported.contains { $0.subject.rawValue == warning.input }
         }
         let sentences = reported.map { "\($0.subject) \($0.message)" } + unreported.map { "\($0.input) \($0.problem)" }
-        let notes = (sentences + [dnsNote].compactMap(\.self)).map { "\nNote: \($0)" }.joined()
+        let keyNote = status.unknownKeys.map { _ in "this machine \(Problem.keyFileIgnored.text); see `leasectl key`" }
+        let notes = (sentences + [keyNote, dnsNote].compactMap(\.self)).map { "\nNote: \($0)" }.joined()
         let failures = status.dataplane.failures.map { "\($0.subject): \($0.message)" }
         let warnings = (failures + warnings).map { "\nWarning: \($0)" }.joined()
         let lease = (status.lease?.description ?? "none") + (status.pool.ipv6Subnet.map { " (IPv6: \($0))" } ?? "")

@@ -78,9 +78,6 @@ struct ServiceSetup {
             throw StartFailure("\(problem) The token's key was removed on this machine. \(advice)")
         case .kept: throw StartFailure(newcomer.outlook(after))
         case .abandoned: throw StartFailure(abandonment(after: problem))
-        case .takenBack where plan.triesKeyFile:
-            let cause = after.state == .unanswered ? "no member answers: the key is wrong, or all are off." : problem
-            throw StartFailure("--key-file: \(cause) Took back \(changedFlags), and restored the keys")
         case .takenBack:
             SystemdService.awaitStart()
             throw StartFailure(
@@ -156,9 +153,6 @@ extension ServiceSetup: UpService {
         do { try files.write(settings == .new ? edit : edit.reversed) } catch {
             throw StartFailure((failure.map { newcomer.problem($0) + " " } ?? "") + "\(error)")
         }
-        guard settings == .previous, plan.triesKeyFile else { return }
-        try SystemdService.stop()
-        try keyCleanup.restore()
     }
 
     /// Restarts feltd only if the plan says so.

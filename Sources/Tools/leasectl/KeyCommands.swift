@@ -180,9 +180,9 @@ struct KeyExport: ParsableCommand {
     static let configuration = CommandConfiguration(
         commandName: "export", abstract: "Print a key file with the key in use. Keep it secret.",
         discussion: """
-            After `node ban` or a rotation, new machines need it in their --key-file, or in the Kubernetes Secret. A \
-            member that reads the new file removes all other keys from the cluster, so a machine that is off needs the \
-            new file too. On Kubernetes, delete the Secret, and recreate it:
+            After `node ban` or a rotation, new machines need it in their --key-file, or in the Kubernetes Secret. \
+            Members ignore the file: a machine that has missed the rotation returns with `leasectl token`. On \
+            Kubernetes, delete the Secret, and recreate it:
 
             leasectl key export | kubectl -n kube-system create secret generic felt --from-file=key=/dev/stdin
 

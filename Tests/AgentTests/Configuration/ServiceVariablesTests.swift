@@ -39,7 +39,7 @@ import Testing
         #expect(try variables("").objections(toUnit: Dictionary(uniqueKeysWithValues: names.map { ($0, "a") })).isEmpty)
     }
 
-    @Test(arguments: ["FELTD_BACKEND=host-gw", "FELTD_VNI=7", "FELTD_KEY_FILE=/not/here", "FELTD_JOIN=file:/not/here"])
+    @Test(arguments: ["FELTD_BACKEND=host-gw", "FELTD_VNI=7", "FELTD_NET_CONF=/not/here", "FELTD_JOIN=file:/not/here"])
     func `a member would not start again against its cluster, or without a file`(line: String) throws {
         let cluster = try NetworkSettingsRequest().resolved()
         let found = try variables("FELTD_BACKEND=auto\nFELTD_NETWORK=10.244.0.0/16\n\(line)").unusable(in: cluster)

@@ -1,4 +1,3 @@
-import FoundationEssentials
 import LeaseLedger
 import LeaseStore
 import POSIX
@@ -49,35 +48,25 @@ import Testing
         #expect(Preflight(configuration).unconfirmedKeys == nil)
     }
 
-    @Test func `a foreign key file would mix with the machine's keys if its first key was removed`() throws {
-        var stored = ring(of: 7)
-        _ = stored.state.follow(KeyRing(sealing: ClusterKey()))
-        try KeysFile.write(stored.encoded, in: folder)
-        let settings = try NetworkSettingsRequest().resolved()
-        try LeaseStore(stateDirectory: folder).saveSettings(clusterID: 7, settings, agreed: true)
-        for first in [key, ClusterKey()] {
-            let lines = [first, ClusterKey()].map { Data($0.bytes).base64EncodedString() + "\n" }
-            try Files.write(Array(lines.joined().utf8), to: "\(folder)/file")
-            let flags: [Setting: [String]] = [.stateDir: [folder], .keyFile: ["\(folder)/file"]]
-            let checks = Preflight(try FeltdConfiguration(flags: flags, environment: [:], hostName: nil))
-            #expect(checks.hasForeignKeyFile)
-            #expect(checks.mixesKeys == (first == key))
-        }
+    @Test func `a key file is used without keys, or if it has changed before the first peer`() {
+        let file = KeyFile.Contents(keys: KeyRing(sealing: key), clusterID: 7)
+        let same = KeyRingFile.digest(of: file.keys)
+        #expect(file.isUsed(after: nil, hasHadPeer: true, tokenCluster: nil))
+        #expect(file.isUsed(after: KeyRingFile.noFile, hasHadPeer: false, tokenCluster: nil))
+        #expect(!file.isUsed(after: KeyRingFile.noFile, hasHadPeer: true, tokenCluster: nil))
+        #expect(!file.isUsed(after: same, hasHadPeer: false, tokenCluster: nil))
+        #expect(file.isUsed(after: nil, hasHadPeer: false, tokenCluster: 7))
+        #expect(!file.isUsed(after: nil, hasHadPeer: false, tokenCluster: 8))
     }
 
-    @Test func `a key file is foreign only if it would replace all keys in use`() throws {
-        var file = ring(of: 7)
-        let new = ClusterKey()
-        #expect(file.isForeign(KeyRing(sealing: new), tokenKey: nil))
-        #expect(!file.isForeign(KeyRing(sealing: new, others: [key]), tokenKey: nil))
-        #expect(!file.isForeign(KeyRing(sealing: new), tokenKey: new))
-
-        // After a rotation, the first key is of no use, also if the stored token has it.
-        _ = file.state.follow(KeyRing(sealing: new))
-        let outdated = KeyRing(sealing: ClusterKey(), others: [key])
-        #expect(file.isForeign(outdated, tokenKey: key))
-        // feltd does not apply the same keys twice.
-        file.fileDigest = KeyRingFile.digest(of: outdated)
-        #expect(!file.isForeign(outdated, tokenKey: nil))
+    @Test func `a missing key file stops only a machine without keys`() throws {
+        let settings = try NetworkSettingsRequest().resolved()
+        try LeaseStore(stateDirectory: folder).saveSettings(clusterID: 7, settings, agreed: true)
+        let flags: [Setting: [String]] = [.stateDir: [folder], .keyFile: ["\(folder)/file"]]
+        let configuration = try FeltdConfiguration(flags: flags, environment: [:], hostName: nil)
+        #expect(Preflight(configuration).objection?.description.contains("--key-file") == true)
+        try KeysFile.write(ring(of: 7).encoded, in: folder)
+        #expect(Preflight(configuration).objection?.description.contains("--key-file") != true)
+        #expect(Preflight(configuration).keyFileProblem != nil)
     }
 }

@@ -32,7 +32,7 @@ import Testing
         case succeedsUnverified
         /// The new settings stay, or return after the previous ones have been tried.
         case keeps, bringsBack
-        case takesBack, restoresKeys, abandons
+        case takesBack, abandons
     }
 
     struct Row: Sendable, CustomTestStringConvertible {
@@ -164,6 +164,15 @@ import Testing
             $0.next.hasForeignKeyFile = true
             $0.next.knowsPeers = true
         },
+        Row("a key file after a missed rotation", [.keyFile], [.silent], .refuses(status: 1)) {
+            $0.next.hasForeignKeyFile = true
+        },
+        Row("an edited key file after leave", [.join], [.silent], .refuses(status: 1)) {
+            $0.next.hasForeignKeyFile = true
+            $0.next.hasLeft = true
+        },
+        Row("a misspelt key file", [.keyFile], [.working], .refuses(status: 1)) { $0.next.keyFileProblem = "none" },
+        Row("a lost key file", ["mtu"], [.working, .working], restarted) { $0.next.keyFileProblem = "none" },
         Row("a lone machine gets another key", [.keyFile], [.alone, .alone], restarted) {
             $0.next.hasForeignKeyFile = true
         },
@@ -209,26 +218,7 @@ import Testing
         Row("Ctrl-C while the previous settings run", [.bind], [.working, .silent, .interrupted], .takesBack),
     ]
 
-    private static let foreignKeyFiles = [
-        Row("the current key after a missed rotation", [.keyFile], [.silent, .working], restarted),
-        Row("the same on a metered site", [.keyFile], [.silent, .meteredSite], restarted),
-        Row("the same while containers' packets are lost", [.keyFile], [.silent, .withoutPaths], .keeps),
-        Row("a key that nobody answers", [.keyFile], [.silent, .silent, .silent], .restoresKeys),
-        Row("the same on a hub", [.keyFile], [.silentHub, .silentHub, .silentHub], .restoresKeys),
-        Row("a key file that feltd cannot read", [.keyFile], [.silent, .exited, .silent], .restoresKeys),
-        Row("Ctrl-C while a key is tried", [.keyFile], [.silent, .interrupted, .interrupted], .restoresKeys),
-        Row("a key while metered peers are alive", [.keyFile], [.hubOfMeteredPeers], .refuses(status: 1)),
-        Row("a key while the contact answers", [.keyFile], [.meteredSite], .refuses(status: 1)),
-        Row("a key after leave", [.keyFile], [.silent], .refuses(status: 1)) { $0.next.hasLeft = true },
-        Row("the same in the old file", [.join], [.silent], .refuses(status: 1)) { $0.next.hasLeft = true },
-        Row("a key beside a new token's", [.keyFile], [.silent], .refuses(status: 1)) { $0.next.mixesKeys = true },
-    ].map { row in
-        var row = row
-        row.request.next.hasForeignKeyFile = true
-        return row
-    }
-
-    static let rows = firstJoins + moves + checks + changes + foreignKeyFiles
+    static let rows = firstJoins + moves + checks + changes
 
     @Test(arguments: rows) func `feltd up undoes only its own change, and only if that did the harm`(row: Row) throws {
         let service = Service(row.seen.dropFirst().map(Self.snapshot)[...])
@@ -241,7 +231,7 @@ import Testing
             case .done: outcome = .succeeds(restarts: !plan.restartReasons.isEmpty)
             case .kept: outcome = .keeps
             case .abandoned: outcome = .abandons
-            case .takenBack: outcome = plan.triesKeyFile ? .restoresKeys : .takesBack
+            case .takenBack: outcome = .takesBack
             case .broughtBack: outcome = .bringsBack
             }
         } catch {
@@ -251,7 +241,7 @@ import Testing
         #expect(service.snapshots.isEmpty)
         let stored: UpPlan.Settings =
             switch row.outcome {
-            case .refuses, .takesBack, .restoresKeys, .abandons: .previous
+            case .refuses, .takesBack, .abandons: .previous
             case .succeeds, .succeedsUnverified, .keeps, .bringsBack: .new
             }
         #expect(service.stored == stored)

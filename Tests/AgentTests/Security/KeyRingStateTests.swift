@@ -159,18 +159,13 @@ import Testing
         #expect(throws: DecodingFailure.valueOutOfRange) { try KeyRingState(encoded: absurd) }
     }
 
-    @Test func `a changed key file is followed: its first key seals, and keys that it lacks are removed`() throws {
-        let (old, new) = (ClusterKey(), ClusterKey())
+    @Test func `only a key that the cluster never had is unknown`() throws {
+        let (old, new, foreign) = (ClusterKey(), ClusterKey(), ClusterKey())
         var state = try Self.ring(old)
-        let both: KeyRing = try #require(KeyRing([new, old]))
-        let one: KeyRing = try #require(KeyRing([new]))
-        let back: KeyRing = try #require(KeyRing([old, new]))
-        let refused = [state.follow(both)]
-        #expect(refused == [[]] && state.ids == [new.id, old.id])
-        let second = state.follow(one)
-        #expect(second == [] && state.ids == [new.id])
-        let third = state.follow(back)
-        #expect(third == [old.id] && state.ids == [new.id], "a removed key does not come back by a file")
+        try state.add(new)
+        try state.use(new.id)
+        try state.remove(old.id)
+        #expect(state.unknownKeys(in: KeyRing(sealing: foreign, others: [new, old])) == [foreign.id])
     }
 
     @Test func `an old token changes nothing, and does not bring a removed key back`() throws {

@@ -36,10 +36,8 @@ package struct ServiceVariables {
     }
 
     private var missingFiles: [ConfigurationError] {
-        [Setting.keyFile, .netConf].compactMap { setting in
-            guard let file = self[setting], !Files.exists(file) else { return nil }
-            return ConfigurationError("\(setting.environmentName) in \(path)", "names a file that does not exist")
-        }
+        guard let file = self[.netConf], !Files.exists(file) else { return [] }
+        return [ConfigurationError("\(Setting.netConf.environmentName) in \(path)", "names a file that does not exist")]
     }
 
     private var unknown: ConfigurationError? {

@@ -56,8 +56,7 @@ package struct UpSnapshot: Sendable {
 
 /// The service that an `UpPlan` is carried out on.
 package protocol UpService {
-    /// Writes the new or the previous settings. If the plan tries a key file, the previous settings include the
-    /// machine's keys.
+    /// Writes the new or the previous settings.
     /// - Parameter failure: why the files change again. Nil at first.
     func write(_ settings: UpPlan.Settings, after failure: UpSnapshot?) throws(StartFailure)
     /// Runs feltd with the settings that were written last, and waits for the goal.
@@ -111,8 +110,6 @@ package struct UpPlan: Sendable {
     }
 
     package let request: Request
-    /// Whether a new key file replaces all keys, as after a missed rotation. A member's answer has to confirm it.
-    package let triesKeyFile: Bool
     /// Why feltd has to restart. Empty if it does not.
     package private(set) var restartReasons: [String]
     private var otherChanges: [String] = []
@@ -141,14 +138,15 @@ package struct UpPlan: Sendable {
             let isStored = problem == request.stored?.networkProblem
             if !isStored || request.isEdited { throw refusal(problem, isStored: isStored) }
         }
-        let hasPeers = request.next.knowsPeers || before.isMember
-        let isNewFile = request.changed.contains(.keyFile) || request.next.hasLeft
-        triesKeyFile = isNewFile && request.next.hasForeignKeyFile && hasPeers
-        if triesKeyFile, let obstacle = request.obstacleToForeignKey(before.status) {
-            throw refusal("--key-file: \(obstacle)", isStored: false)
+        if let problem = request.next.keyFileProblem, request.changed.contains(.keyFile) {
+            throw refusal(problem, isStored: false)
         }
-        if request.next.changesCluster, request.next.mixesKeys {
-            throw refusal("--key-file: holds other keys than the token; join with --unset key-file", isStored: false)
+        let hasPeers = request.next.knowsPeers || before.isMember
+        if request.next.hasForeignKeyFile, hasPeers, request.changed.contains(.keyFile) || request.next.hasLeft {
+            throw refusal(
+                "--key-file: holds a key that this machine's cluster never had, and a member ignores its key file. "
+                    + "Rotate keys with `leasectl key`; to return or to change clusters, run "
+                    + "`echo TOKEN | feltd up --join - --unset key-file`", isStored: false)
         }
         if request.changed.contains(.join), let path = request.next.unconfirmedKeys {
             throw refusal(
@@ -164,13 +162,12 @@ package struct UpPlan: Sendable {
         self.request = request
         isMember = before.isMember || !request.isActive && request.next.knowsPeers && !request.next.changesCluster
         // Only a member has peers to lose.
-        expected = triesKeyFile ? .unreached : before.isMember ? before.state : min(before.state, .refused)
+        expected = before.isMember ? before.state : min(before.state, .refused)
         restartReasons = request.changed.map { "\(request.unset.contains($0) ? "remove" : "store") \($0.flag)" }
         if !request.isActive { restartReasons.append("start feltd") }
         if request.isEdited { restartReasons.append("apply the edited files") }
         if let release = request.newRelease { restartReasons.append("run release \(release)") }
         if let name = request.newName { restartReasons.append("call the machine \(name.shown), like its host") }
-        if triesKeyFile { otherChanges.append("keep the new key only if a member answers within a minute") }
         if !request.isEnabled { otherChanges.append("start feltd at each boot") }
         if request.isJoining, before.status?.state == .departed, !request.next.changesCluster {
             otherChanges.append("return to the cluster")
@@ -198,9 +195,8 @@ package struct UpPlan: Sendable {
 
         // The change may have done harm. The previous settings have to show that.
         try service.write(.previous, after: after)
-        let goal = triesKeyFile ? .unanswered : max(expected, .unanswered)
-        let retried = service.start(with: .previous) { $0.state >= goal }
-        if triesKeyFile || retried.state > after.state || retried.state == .interrupted { return (.takenBack, after) }
+        let retried = service.start(with: .previous) { $0.state >= max(expected, .unanswered) }
+        if retried.state > after.state || retried.state == .interrupted { return (.takenBack, after) }
         try service.write(.new, after: after)
         try service.restart()
         return (.broughtBack, after)
@@ -218,20 +214,6 @@ package struct UpPlan: Sendable {
 }
 
 extension UpPlan.Request {
-    /// Why a key file that holds none of the machine's keys cannot be tried. Nil if it can.
-    fileprivate func obstacleToForeignKey(_ status: StatusInfo?) -> String? {
-        if next.hasLeft || status?.state == .departed {
-            return "a machine that has left needs a token: run `echo TOKEN | feltd up --join - --unset key-file`"
-        }
-        guard isActive, let status else { return "holds none of this machine's keys; start feltd and try again" }
-        if status.uplink?.contactAnswers ?? (status.peers.alive > 0) {
-            return "holds no key of this machine's cluster, so the machine would lose it; give a file with the "
-                + "cluster's key, or add the new key with `leasectl key add` first"
-        }
-        guard next.mixesKeys else { return nil }
-        return "its key was removed on this machine, or is not the token's; see \"A wrong key file\" in the manual"
-    }
-
     /// Whether the command replaces or removes the setting that feltd's warning names, as a flag or as a key.
     fileprivate func mends(_ warning: StatusInfo.Note) -> Bool {
         changed.contains { setting in

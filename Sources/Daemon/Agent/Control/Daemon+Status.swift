@@ -16,12 +16,16 @@ extension Daemon {
         startSurveys()
         var facts = await surveys.findings() ?? MachineFacts()
         let edited = await nextStartChecks.findings() ?? []
+        let fileKeys = await readKeyFile()
         watchConnections(isAwaited: true)
         facts.firewallProblems = connections.problems(at: clock.now)
         readChecksumErrors()
         facts.areChecksumErrorsRising = checksums.isRising(at: clock.now)
         var status = view.status
         if !edited.isEmpty { status.settingWarnings = (status.settingWarnings ?? []) + edited }
+        if let fileKeys, let unknown = keyKeeper.state?.unknownKeys(in: fileKeys), !unknown.isEmpty {
+            status.unknownKeys = unknown.map(\.description)
+        }
         status.disconnectedContainers = facts.disconnectedContainers
         status.oversizedNetwork = facts.oversizedNetwork
         status.unmasqueradedNetwork = facts.unmasqueradedNetwork

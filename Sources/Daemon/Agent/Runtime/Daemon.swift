@@ -33,6 +33,7 @@ actor Daemon {
 
     // Security
     var keyKeeper: KeyKeeper
+    let keyFileReads = SurveyWorker<KeyRing?>()
     /// The operator's change of the roster that waits for the disk.
     var rosterProposal: CheckedContinuation<Bool, Never>?
 
@@ -210,6 +211,7 @@ actor Daemon {
         await storeClusterTime()
         await storingPaths?.value
         await handOverKeepalives()
+        await storeKeyFileDigest()
         finish(.stopped)
     }
 

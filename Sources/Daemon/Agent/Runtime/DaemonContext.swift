@@ -15,6 +15,8 @@ struct DaemonContext: Sendable {
     let clusterID: UInt64
     /// The key ring at the start. Nil for an insecure cluster.
     let keyRing: KeyRingFile?
+    /// The keys of --key-file at the start.
+    let keyFileKeys: KeyRing?
     /// Opens key rings that peers seal to this node.
     let keySealing: KeyRingSealing?
     let seeds: [HostPort]

@@ -135,30 +135,24 @@ extension Daemon {
         } while !gossip.holders(ofBanOf: node).isSuperset(of: gossip.liveKeyPeers.map(\.nodeID)) && clock.now < deadline
     }
 
-    /// SIGHUP: applies changes in --key-file, as a start does.
-    func rereadKeyFile() async {
-        guard let path = context.configuration.keyFile, !gossip.isManaged else { return }
-        do {
-            let list = try await Threads.run { Result { try KeyFile(path: path).read() } }.get()
-            // Access may have been enabled during the read.
-            guard !gossip.isManaged else { return }
-            var removed: [KeyID] = []
-            let ring = keyKeeper.change { file in
-                let digest = KeyRingFile.digest(of: list)
-                guard file.fileDigest != digest else { return }
-                file.fileDigest = digest
-                removed = file.state.follow(list)
+    // MARK: The key file
+
+    /// The current keys of --key-file. Nil if it cannot be read, and in a managed cluster.
+    func readKeyFile() async -> KeyRing? {
+        guard let path = context.configuration.keyFile, !gossip.isManaged else { return nil }
+        if keyFileReads.isDue {
+            keyFileReads.start { [atStart = context.keyFileKeys] in
+                (InputFile.isStream(path) ? atStart : try? KeyFile(path: path).read(), isReusable: false)
             }
-            for id in removed {
-                log.warning(
-                    "key \(id) of --key-file was removed from the cluster and is not used; take it out of the file",
-                    id: "key-file-outdated")
-            }
-            guard let ring else { return }
-            try await saveChange(ring)
-            log.notice("read --key-file again", id: "key-file-read")
-        } catch {
-            log.error("--key-file: \(error); the keys stay as they were", id: "key-file-unreadable")
         }
+        return await keyFileReads.findings() ?? nil
+    }
+
+    /// Marks a member's key file as seen. Release 0.5.1 would apply an edit at its next start, and remove the cluster's keys.
+    func storeKeyFileDigest() async {
+        guard let keys = await readKeyFile(), !gossip.isManaged, !gossip.members.all.isEmpty,
+            let ring = keyKeeper.change({ $0.fileDigest = KeyRingFile.digest(of: keys) })
+        else { return }
+        try? await saveChange(ring)
     }
 }

@@ -6,18 +6,37 @@ package import POSIX
 /// and lines that begin with # are ignored, with one exception: `# cluster ID` names the cluster, for keys that were
 /// added after it began.
 package struct KeyFile: Sendable {
+    package struct Contents: Sendable {
+        package let keys: KeyRing
+        /// The cluster that a comment names.
+        package let clusterID: UInt64?
+
+        /// The cluster that a new machine joins with this file.
+        var cluster: UInt64 { clusterID ?? keys.oldest.clusterID }
+
+        /// Whether a machine takes these keys. A key file only admits a machine, so a member keeps the keys that it has.
+        /// - Parameters:
+        ///   - digest: that of the file at the last start. Nil if the machine has no keys.
+        ///   - tokenCluster: the cluster of the token in --join, which must not learn another cluster's keys.
+        func isUsed(after digest: [UInt8]?, hasHadPeer: Bool, tokenCluster: UInt64?) -> Bool {
+            if let tokenCluster, tokenCluster != cluster { return false }
+            guard let digest else { return true }
+            return !hasHadPeer && digest != KeyRingFile.digest(of: keys)
+        }
+    }
+
     package let path: String
 
     package init(path: String) { self.path = path }
 
-    /// The keys, and the cluster that a comment names. Throws unless only the file's owner may read it.
-    package func load() throws(KeyFileError) -> (keys: KeyRing, clusterID: UInt64?) {
+    /// Throws unless only the file's owner may read it.
+    package func load() throws(KeyFileError) -> Contents {
         let text: String
         do { text = try InputFile.secret(path) } catch { throw KeyFileError(path: path, problem: .file(error.problem)) }
         let keys = try parse(text)
         // The settings report this for a file, but cannot read a pipe.
         if InputFile.isStream(path) { try checkCount(keys) }
-        return (keys, Self.clusterID(in: text))
+        return Contents(keys: keys, clusterID: Self.clusterID(in: text))
     }
 
     /// The keys, for a running daemon, which cannot wait for a pipe.
@@ -76,7 +95,6 @@ package struct KeyFileError: Error, Hashable, Sendable, CustomStringConvertible 
 
     package var description: String {
         let name = "key file \(shownPath(path))"
-        // A new key would cut a member off.
         let advice =
             "restore the file or copy a member's, or keep the stored keys with `feltd up --unset key-file`; "
             + "to make a key for a new cluster, see KEY FILE in `man 5 felt`"

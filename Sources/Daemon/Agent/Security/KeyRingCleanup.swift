@@ -2,7 +2,7 @@ internal import Glibc
 internal import LeaseStore
 internal import POSIX
 
-/// Removes the key ring that a failed join leaves behind, or restores the one that a wrong key file has replaced.
+/// Removes the key ring that a failed join leaves behind.
 ///
 /// feltd stores a token's key before any member has answered. Started without the token, it would then create a second
 /// cluster with the ID and the key of the first.
@@ -22,12 +22,6 @@ package struct KeyRingCleanup: Sendable {
         guard let id = KeyRingFile.unconfirmed(in: stateDirectory)?.clusterID, id != previous?.clusterID else { return }
         unlink(KeysFile.copy(in: stateDirectory).path)
         unlink(KeyRingFile.path(in: stateDirectory))
-    }
-
-    /// Call this after feltd has stopped.
-    package func restore() throws(StartFailure) {
-        guard let previous else { return }
-        do { try KeysFile.write(previous.encoded, in: stateDirectory) } catch { throw StartFailure("\(error)") }
     }
 }
 

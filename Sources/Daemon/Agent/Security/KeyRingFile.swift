@@ -12,7 +12,7 @@ internal import POSIX
 /// In a managed cluster the file has format 2 (see `KeysFile`), and the ring's sealing key is the door key.
 struct KeyRingFile: Hashable, Sendable {
     var clusterID: UInt64
-    /// The digest of the --key-file that was last applied to the ring.
+    /// The digest of the --key-file that was last seen, whether or not its keys were used.
     var fileDigest: [UInt8]
     var state: KeyRingState
     /// The roster and related state of a managed cluster. Nil in an open cluster.
@@ -26,15 +26,6 @@ struct KeyRingFile: Hashable, Sendable {
     /// Identifies a list of keys.
     static func digest(of ring: KeyRing) -> [UInt8] {
         Array(SHA256.hash(data: Array("felt key file".utf8) + ring.keys.flatMap(\.bytes)))
-    }
-
-    /// Whether applying a key file would leave the node without any key that its cluster uses.
-    /// - Parameter tokenKey: the key in --join, with which a node that has missed a rotation returns.
-    func isForeign(_ list: KeyRing, tokenKey: ClusterKey?) -> Bool {
-        // A managed cluster ignores the file, and any other applies it only if it has changed.
-        guard access == nil, Self.digest(of: list) != fileDigest else { return false }
-        let newTokenKey = tokenKey.flatMap { state.wasRemoved($0.id) ? nil : $0 }
-        return !list.keys.contains { state.ring.keys.contains($0) || $0 == newTokenKey }
     }
 
     var encoded: [UInt8] {

@@ -98,6 +98,9 @@ package struct KeyRingState: Hashable, Sendable {
 
     package func wasRemoved(_ id: KeyID) -> Bool { entries[id] != nil && !holds(id) }
 
+    /// The keys of a key file that the cluster has never had.
+    func unknownKeys(in list: KeyRing) -> [KeyID] { list.keys.map(\.id).filter { entries[$0] == nil } }
+
     /// Whether the ring has changed since it was made from a token or a key file.
     var hasHistory: Bool { clock > 0 }
 
@@ -140,18 +143,6 @@ package struct KeyRingState: Hashable, Sendable {
         guard id != choice.id else { throw .seals(id) }
         guard entries[id]?.key != nil else { throw .unknown(id) }
         entries[id]?.key = nil
-    }
-
-    /// Applies an operator's list of keys: adds the new ones, seals with the first, and removes those that are missing
-    /// from the list. Keys that the cluster has removed are not added.
-    /// - Returns: the keys of the list that the cluster has removed.
-    package mutating func follow(_ list: KeyRing) -> [KeyID] {
-        let void = list.keys.map(\.id).filter(wasRemoved)
-        for key in list.keys where entries[key.id] == nil { entries[key.id] = Entry(added: clock + 1, key: key) }
-        guard holds(list.sealing.id) else { return void }
-        try? use(list.sealing.id)
-        for id in ids where !list.keys.contains(where: { $0.id == id }) { try? remove(id) }
-        return void
     }
 
     /// Seals with a token's key until the cluster's ring arrives: the token may be older than the last rotation.

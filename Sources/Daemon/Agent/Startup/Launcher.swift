@@ -29,15 +29,14 @@ package struct Launcher: Sendable {
     /// Runs until a signal or a failure ends it.
     package func run() async throws(StartFailure) {
         let stop = StopSignal()
-        let reload = StopSignal()
         SignalWaiter.wait { signal in
-            if signal == SIGHUP { reload.raise() } else { stop.raise() }
+            if signal != SIGHUP { stop.raise() }
         }
         let notifier = StartupNotifier(ServiceManager())
         for warning in configuration.warnings { log.warning("\(warning)", id: "setting-tolerated") }
         for sentence in configuration.leftOut { log.notice(sentence, id: "setting-left-out") }
         try checkPrivileges()
-        let (keys, keyFileCluster) = try readKeyFile()
+        let (keyFile, keyFileError) = try readKeyFile()
         let control = ControlFeed()
         defer { control.stop() }
         // The socket answers from the start, even if the disk does not. If another feltd runs with the same
@@ -59,7 +58,7 @@ package struct Launcher: Sendable {
         let store = try await Threads.run { Result { () throws(StartFailure) in try openStore() } }.get()
         if let socketFailure { throw socketFailure }
         var session = Session(
-            keys: keys, keyFileCluster: keyFileCluster, store: store.writer, worker: worker,
+            keyFile: keyFile, keyFileError: keyFileError, store: store.writer, worker: worker,
             firewall: FirewallWorker(configuration),
             relay: configuration.relayPorts.map { PacketRelay(ports: $0) }, attachment: attachment, state: store.state,
             writeFailure: store.problem)
@@ -71,7 +70,6 @@ package struct Launcher: Sendable {
             let daemon = try await prepare(&session, socket, loop, control, retiring: retirement)
             retirement = nil
             stop.onRaise { Task { await daemon.stop() } }
-            reload.onRaise { Task { await daemon.rereadKeyFile() } }
             notifier.handOver()
             let end = await daemon.run()
             // The machine may have moved to another network in the meantime.
@@ -94,12 +92,13 @@ package struct Launcher: Sendable {
         throw StartFailure("feltd changes routes and devices: run it as root or grant it CAP_NET_ADMIN")
     }
 
-    private func readKeyFile() throws(StartFailure) -> (KeyRing?, UInt64?) {
+    /// Only a machine without keys needs the file.
+    private func readKeyFile() throws(StartFailure) -> (KeyFile.Contents?, KeyFileError?) {
         guard let path = configuration.keyFile else { return (nil, nil) }
         do {
-            let (keys, clusterID) = try KeyFile(path: path).load()
-            return (keys, clusterID)
+            return (try KeyFile(path: path).load(), nil)
         } catch {
+            if (try? KeyRingFile.read(in: configuration.stateDirectory)) != nil { return (nil, error) }
             throw StartFailure("--key-file: \(error)", status: StartFailure.usage)
         }
     }

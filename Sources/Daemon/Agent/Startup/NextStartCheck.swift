@@ -43,8 +43,7 @@ struct NextStartCheck: Sendable {
         guard files.presentSettings != nil else {
             return .fatal(subject: files.settings, problem: "it does not exist; put it back")
         }
-        let lostKeyFile = running.keyFile.flatMap { Files.exists($0) ? nil : $0 }
-        guard let path = files.editedFile(of: running) ?? lostKeyFile else { return nil }
+        guard let path = files.editedFile(of: running) else { return nil }
         func check(_ configuration: FeltdConfiguration) -> Preflight {
             Preflight(configuration, in: clusterID, with: settings, port: running.bindPort, ties: ties)
         }

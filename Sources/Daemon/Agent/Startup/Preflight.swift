@@ -14,10 +14,10 @@ package struct Preflight: Sendable {
     var networkProblem: String?
     /// Whether the machine would follow its token into another cluster.
     var changesCluster = false
-    /// Whether --key-file would replace all keys of the machine's cluster.
+    /// Why --key-file cannot be read.
+    var keyFileProblem: String?
+    /// Whether --key-file holds a key that the machine's open cluster has never had.
     var hasForeignKeyFile = false
-    /// Whether other keys would be in use beside the file's. A member that answered under one would adopt them all.
-    var mixesKeys = false
     /// Whether the machine has never had a cluster.
     var isFirstStart = false
     var hasLeft = false
@@ -53,15 +53,15 @@ package struct Preflight: Sendable {
             port: state.own?.record?.record.endpoint.port, ties: ClusterTies(state, keys: keys))
         knowsPeers = !state.peers.isEmpty
         if let keys, let token = configuration.token { hasRemovedTokenKey = keys.state.wasRemoved(token.key.id) }
-        guard let keys, let path = configuration.keyFile, !InputFile.isStream(path),
-            let list = try? KeyFile(path: path).load().keys
-        else { return }
-        let tokenKey = configuration.token?.key
-        hasForeignKeyFile = !changesCluster && keys.isForeign(list, tokenKey: tokenKey)
-        var ring = changesCluster ? KeyRingState(list) : keys.state
-        _ = ring.follow(list)
-        if let tokenKey, configuration.token?.invitation == nil { _ = ring.join(with: tokenKey) }
-        mixesKeys = !ring.ring.keys.allSatisfy(list.keys.contains)
+        guard let path = configuration.keyFile, !InputFile.isStream(path) else { return }
+        do {
+            let list = try KeyFile(path: path).load().keys
+            guard let keys, keys.access == nil, !changesCluster else { return }
+            hasForeignKeyFile = keys.state.unknownKeys(in: list).contains { $0 != configuration.token?.key.id }
+        } catch {
+            keyFileProblem = "--key-file: \(error)"
+            if keys == nil { objection = StartFailure("--key-file: \(error)") }
+        }
     }
 
     /// - Parameter port: the port on which the running feltd listens.
@@ -79,9 +79,6 @@ package struct Preflight: Sendable {
             objection =
                 differences.isEmpty
                 ? configuration.objection(to: settings) ?? policy.objection(to: settings) : .contradiction(differences)
-        }
-        if let path = configuration.keyFile, !InputFile.isStream(path) {
-            do { _ = try KeyFile(path: path).load() } catch { objection = StartFailure("--key-file: \(error)") }
         }
         hasLeft = ties.hasLeft
         needsPrivilegedPort = configuration.bindPort < 1_024

@@ -13,9 +13,9 @@ internal import Routing
 
 /// State that survives a change of identity within one process.
 struct Session: Sendable {
-    /// The keys of --key-file, and the cluster that the file names.
-    let keys: KeyRing?
-    let keyFileCluster: UInt64?
+    let keyFile: KeyFile.Contents?
+    /// Why --key-file cannot be read.
+    let keyFileError: KeyFileError?
     let store: StoreWriter
     let worker: DataplaneWorker
     let firewall: FirewallWorker
@@ -72,9 +72,8 @@ extension Launcher {
         let hiddenPort = hidesPort ? await session.worker.hiddenWireGuardPort(configuration, settings.settings) : nil
         let pathsFile = PathsFile(besideDatabase: session.store.path)
         let context = DaemonContext(
-            configuration: warningOfKeyFile(naming: session.keyFileCluster, in: clusterID), encryption: encryption,
-            log: log,
-            clusterID: clusterID, keyRing: keyRing, keySealing: keySealing,
+            configuration: warningOfKeyFile(session, in: clusterID), encryption: encryption, log: log,
+            clusterID: clusterID, keyRing: keyRing, keyFileKeys: session.keyFile?.keys, keySealing: keySealing,
             seeds: seeds, vtepMAC: vtepMAC, wireGuardKey: WireGuardKey(identity: identity),
             clientKey: WireGuardKey(forClientsOf: identity),
             wireGuardPort: hiddenPort ?? configuration.wireGuardPort,
@@ -127,14 +126,15 @@ extension Launcher {
         return daemon
     }
 
-    /// The configuration, with a warning if the key file would put new machines into another cluster. Earlier releases
-    /// overlooked an indented `# cluster`.
-    private func warningOfKeyFile(naming named: UInt64?, in clusterID: UInt64) -> FeltdConfiguration {
-        guard let named, named != clusterID else { return configuration }
-        let warning = ConfigurationError(
-            Setting.keyFile.flag,
-            "names cluster \(named.hexadecimal), but this node stays in its own; write `# cluster \(clusterID.hexadecimal)`"
-        )
+    /// The configuration, with a warning if the key file is unreadable or would put new machines into another cluster.
+    private func warningOfKeyFile(_ session: Session, in clusterID: UInt64) -> FeltdConfiguration {
+        var problem = session.keyFileError?.description
+        if let named = session.keyFile?.clusterID, named != clusterID {
+            problem =
+                "names cluster \(named.hexadecimal), but this node stays in its own; write `# cluster \(clusterID.hexadecimal)`"
+        }
+        guard let problem else { return configuration }
+        let warning = ConfigurationError(Setting.keyFile.flag, problem)
         log.warning("\(warning)", id: "setting-tolerated")
         var warned = configuration
         warned.warnings.append(warning)
@@ -346,6 +346,11 @@ extension Session {
         return records.lazy.compactMap { $0?.record.access?.stamp?.anchor }.first
     }
 
+    /// Whether the machine has had a peer. Without its database, it may have.
+    fileprivate var hasHadPeer: Bool {
+        hasLostDatabase || !state.peers.isEmpty || !state.revocations.isEmpty || !disownedRecords.isEmpty
+    }
+
     /// Waits if the disk may accept writes later. Any other failure ends the start.
     mutating func continueReadOnly(_ error: any Error) throws(StartFailure) {
         guard let error = error as? StoreError, error.isPassing else { throw StartFailure("\(error)") }
@@ -355,7 +360,7 @@ extension Session {
 
 /// Where a node's keys come from.
 extension Launcher {
-    /// The ring as this node last knew it, with the changes from the operator's key file or token; otherwise a new
+    /// The ring as this node last knew it, or else that of the key file, with the token's key; otherwise a new
     /// ring. Nil for an insecure cluster. The cluster's identity is stored with the ring because it derives from the
     /// cluster's first key, which may have been removed.
     func prepareKeys(_ session: inout Session) async throws(StartFailure) -> KeyRingFile? {
@@ -375,18 +380,21 @@ extension Launcher {
         // Earlier releases kept the keys in the database.
         var state =
             stored?.state ?? KeyRing(session.state.keys.compactMap { ClusterKey(bytes: $0) }).map(KeyRingState.init)
-        var digest = stored?.fileDigest ?? KeyRingFile.noFile
-        if let file = session.keys {
-            let seen = KeyRingFile.digest(of: file)
-            if seen != digest { follow(file, &state) }
-            digest = seen
+        let digest = stored?.fileDigest ?? KeyRingFile.noFile
+        var clusterID = known ?? token?.clusterID
+        if let file = session.keyFile,
+            file.isUsed(
+                after: state == nil ? nil : digest, hasHadPeer: session.hasHadPeer, tokenCluster: token?.clusterID)
+        {
+            state = KeyRingState(file.keys)
+            if clusterID == nil || !session.hasHadPeer { clusterID = file.cluster }
         }
         try applyToken(&state)
         let ring: KeyRingState
         if let state { ring = state } else { ring = try newRing() }
-        let oldest = (session.keys ?? ring.ring).oldest
-        let clusterID = known ?? token?.clusterID ?? session.keyFileCluster ?? oldest.clusterID
-        let settled = KeyRingFile(clusterID: clusterID, fileDigest: digest, state: ring)
+        let settled = KeyRingFile(
+            clusterID: clusterID ?? ring.ring.oldest.clusterID,
+            fileDigest: session.keyFile.map { KeyRingFile.digest(of: $0.keys) } ?? digest, state: ring)
         do {
             if settled != stored {
                 try await session.store.saveKeyRing(settled.encoded, in: configuration.stateDirectory)
@@ -426,7 +434,7 @@ extension Launcher {
         if stored?.access != nil { return stored }
         // The file is lost or from before the roster. With the door key alone, the node would trust removed machines.
         guard let anchor = session.anchor else { return nil }
-        guard let door = stored?.state.ring.sealing ?? token?.key ?? session.keys?.sealing,
+        guard let door = stored?.state.ring.sealing ?? token?.key ?? session.keyFile?.keys.sealing,
             let clusterID = stored?.clusterID ?? session.state.clusterID
         else {
             throw StartFailure(
@@ -436,20 +444,6 @@ extension Launcher {
                 status: StartFailure.usage)
         }
         return outside(clusterID, door: door, anchor: anchor)
-    }
-
-    /// Applies the operator's key file if it is new or has changed since it was last read.
-    private func follow(_ file: KeyRing, _ state: inout KeyRingState?) {
-        guard var ring = state else {
-            state = KeyRingState(file)
-            return
-        }
-        for id in ring.follow(file) {
-            log.warning(
-                "key \(id) of --key-file was removed from the cluster and is not used; take it out of the file",
-                id: "key-file-outdated")
-        }
-        state = ring
     }
 
     private func applyToken(_ state: inout KeyRingState?) throws(StartFailure) {

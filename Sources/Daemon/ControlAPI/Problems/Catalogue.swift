@@ -58,6 +58,15 @@ extension Problem {
     package static let keyUnknown = Problem(
         "key-unknown", .doctor(.harmless), "receives packets that are encrypted with a key that it lacks",
         fix: .byHand("the log names the sender; give it a token"))
+    package static let keyFileIgnored = Problem(
+        "key-file-ignored", .report(61, .warning),
+        "ignores a key in its key file that the cluster never had: no key was added or withdrawn",
+        fix: .byHand(
+            """
+            rotate with `leasectl key`, then renew the file with `leasectl key export`; a machine that has missed a \
+            rotation needs a token, and a machine that has never had a peer needs a restart
+            """),
+        hasCheck: false)
     package static let membersFull = Problem(
         "members-full", .doctor(.harmless),
         "knows more members than the network can need: a node with the key invents them",
@@ -496,6 +505,6 @@ extension Problem {
         .guestSuspended, .clientOutdated, .deviceSilent, .deviceMoved, .deviceUnforwarded, .guestAddressTaken,
         .deviceBlocked, .overBudget,
         .namesServiceShared, .composePoolCovered, .containersDisconnected, .networkMTU, .networkMasquerade,
-        .otherNetworkDropped, .namesAmbiguous, .namesDisputed, .alertsOff,
+        .otherNetworkDropped, .namesAmbiguous, .namesDisputed, .alertsOff, .keyFileIgnored,
     ]
 }

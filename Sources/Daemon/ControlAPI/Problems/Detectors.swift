@@ -55,7 +55,7 @@ package enum Detectors {
         guestsUnserved, guestSuspended, clientOutdated, deviceMoved, deviceUnforwarded, deviceSilent, namesNotDiverted,
         namesSkipped, names, namesServiceShared, composePoolCovered, settingFatal, checksumErrors,
         containersDisconnected, networkMTU, networkMasquerade, unencrypted, otherNetworkDropped, namesAmbiguous,
-        namesDisputed,
+        namesDisputed, keyFileIgnored,
     ]
 
     // MARK: Membership
@@ -103,6 +103,7 @@ package enum Detectors {
     // MARK: Settings
 
     package static let settingFatal = Detector(.settingFatal, all: { $0.status?.settingWarnings?.filter(\.isFatal) })
+    package static let keyFileIgnored = Detector(.keyFileIgnored, all: { $0.status?.unknownKeys })
 
     // MARK: The store
 

@@ -26,6 +26,9 @@ extension Integration {
             #expect(before.keys.map(\.id) == [old] && before.keys.first?.holders == 3)
             let new = try node.leasectl.addKey()
             try await lab.waitKeys(lab.nodes, sealing: old, holding: [old, new.id])
+            let repeated = try node.leasectl.run("key", "add", #require(new.key), "--wait", "-o", "name")
+            #expect(repeated.lines == [new.id], "\(repeated)")
+            #expect(repeated.succeeded)
             #expect(try node.leasectl.run("key", "remove", old).status == .exited(5), "the sealing key stays")
             // Any node can do this.
             try lab.nodes[1].leasectl.must("key", "use", new.id)

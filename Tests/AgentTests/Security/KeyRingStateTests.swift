@@ -127,7 +127,9 @@ import Testing
         try state.add(new)
         #expect(state.sealingID == old.id && state.ids == [old.id, new.id])
         #expect(throws: KeyRingError.seals(old.id)) { try state.remove(old.id) }
-        #expect(throws: KeyRingError.known(new.id)) { try state.add(new) }
+        let once = state
+        try state.add(new)
+        #expect(state == once)
         #expect(!state.isOutdated(old.id))
         try state.use(new.id)
         #expect(state.ids == [new.id, old.id] && state.isOutdated(old.id))

@@ -113,7 +113,7 @@ package struct KeyRingState: Hashable, Sendable {
     private var clock: UInt64 { max(choice.at, entries.values.map(\.added).max() ?? 0) }
 
     package mutating func add(_ key: ClusterKey, limit: Int = maxKeys) throws(KeyRingError) {
-        guard !holds(key.id) else { throw .known(key.id) }
+        guard !holds(key.id) else { return }
         guard entries[key.id] == nil else { throw .wasRemoved(key.id) }
         guard ids.count < limit else { throw .full }
         guard entries.count < Self.maxRemembered else { throw .exhausted }
@@ -157,7 +157,6 @@ package struct KeyRingState: Hashable, Sendable {
 
 /// Why the ring was not changed.
 package enum KeyRingError: Error, Hashable, Sendable, CustomStringConvertible {
-    case known(KeyID)
     case unknown(KeyID)
     case wasRemoved(KeyID)
     case seals(KeyID)
@@ -167,7 +166,6 @@ package enum KeyRingError: Error, Hashable, Sendable, CustomStringConvertible {
 
     package var description: String {
         switch self {
-        case .known(let id): "the cluster has key \(id) already"
         case .unknown(let id): "there is no key \(id); see: leasectl key list"
         case .wasRemoved(let id): "key \(id) was removed from this cluster and is not taken again; generate a new one"
         case .seals(let id): "key \(id) is in use; switch to another one with `leasectl key use` first"

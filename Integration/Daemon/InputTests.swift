@@ -63,6 +63,21 @@ extension Integration {
             #expect(try node.runFeltd().status == .exited(64))
         }
 
+        @Test func `--subnet is checked against the imported network`() async throws {
+            let lab = try Lab(nodes: 1)
+            let (node, dump) = (lab.nodes[0], "\(lab.folder)/etcd")
+            try writeText("/n/config\n" + #"{"Network":"10.50.0.0/16","Backend":{"Type":"vxlan"}}"#, to: dump)
+            try node.leasectl.must("import", "--format", "flannel-etcd", "--settings-only", dump)
+            node.options.network = nil
+            node.options.extra = ["--subnet", "10.244.7.0/24"]
+            let refused = try node.runFeltd()
+            #expect(refused.status == .exited(64), "\(refused)")
+            #expect(refused.report.contains("is not a subnet of network 10.50.0.0/16"), "\(refused)")
+            node.options.extra = ["--subnet", "10.50.7.0/24"]
+            try await node.bringUp()
+            #expect(try node.leasectl.status().lease?.description == "10.50.7.0/24")
+        }
+
         @Test func `flannel's MTU and GBP reach the device through an import from a slow pipe`() async throws {
             let lab = try Lab(nodes: 1)
             let node = lab.nodes[0]

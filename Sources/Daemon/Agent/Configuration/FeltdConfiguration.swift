@@ -194,8 +194,9 @@ extension FeltdConfiguration {
         } catch {
             throw ConfigurationError(input(of: error, chosen), error.description)
         }
-        // A joining node without --network uses the cluster's, which is not known yet.
-        if request.network != nil || chosen[.join] == nil {
+        // Without --network, only a new cluster has the default. Any other network is checked once it is known.
+        let createsCluster = chosen[.join] == nil && !discovers && !hasState
+        if request.network != nil || createsCluster {
             try checkPinnedSubnet(in: settings, named: chosen[.subnet]?.input)
         }
         if isObserver, pinnedSubnet != nil {

@@ -61,6 +61,43 @@ extension Integration {
             #expect(try admin.roster().machines.map(\.state) == [.admin, .listed, .removed])
         }
 
+        @Test func `a restored admin fails status while its merged roster is too large, and then merges`() async throws
+        {
+            let lab = try await Lab.cluster(nodes: 2)
+            let (admin, member) = (lab.nodes[0], lab.nodes[1])
+            func allow(_ number: Int, _ flags: String...) throws -> Command {
+                let services = (0..<64).map { "udp/\(1_000 + 64 * number + $0)-65000" }.joined(separator: ",")
+                return try admin.leasectl.run(["allow", "n1", "n2", services] + flags)
+            }
+            try await lab.enableRoster()
+            var count = 0
+            while count < 100, try allow(count).succeeded { count += 1 }
+            try #require(try allow(count).errors.contains("the roster is full"))
+            // The backup has room for two rules. The members get two, and the restored admin a third.
+            for number in [0, 1] { try #require(try allow(number, "--remove").succeeded) }
+            try admin.stop()
+            let restore = try admin.copyState()
+            try await admin.bringUp()
+            for number in [100, 101] { try #require(try allow(number).succeeded) }
+            try await lab.waitRoster()
+            for node in lab.nodes { try node.stop() }
+            try restore()
+            try await admin.bringUp()
+            try #require(try allow(102).succeeded)
+            try await member.bringUp()
+            try await waitUntil("status says what to remove", admin.leasectl.run("status")) {
+                $0.status == .exited(5) && $0.output.contains("added since the restore")
+            }
+            try await waitUntil("the member sees it too", member.leasectl.run("status", "--all")) {
+                $0.status == .exited(5) && $0.output.contains("too large")
+            }
+
+            try #require(try allow(102, "--remove").succeeded)
+            try await waitUntil("it has the members' rules", admin.leasectl.roster().rules.count) { $0 == count + 1 }
+            try await lab.waitRoster()
+            try await waitUntil("all is well", admin.leasectl.run("status", "--all")) { $0.succeeded }
+        }
+
         @Test func `an expired invitation stays expired after a restart`() async throws {
             let lab = try await Lab.cluster(nodes: 2)
             let member = lab.nodes[1]

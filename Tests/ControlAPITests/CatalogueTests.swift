@@ -28,7 +28,7 @@ import Testing
             "forward-drop", "rule-skipped", "public-ip-missing", "connections-refused", "roster-refused",
             "names-service-shared", "compose-pool-covered", "setting-fatal", "checksum-errors",
             "containers-disconnected", "network-mtu", "network-masquerade", "unencrypted", "other-network-dropped",
-            "names-ambiguous", "names-disputed", "key-file-ignored",
+            "names-ambiguous", "names-disputed", "key-file-ignored", "roster-full",
         ]
         let numbers = Problem.all.compactMap { problem in problem.number.map { (problem.name, Int($0)) } }
         #expect(numbers.sorted { $0.1 < $1.1 }.map(\.0) == names)

@@ -105,6 +105,8 @@ package struct AccessKeeper: Sendable {
 
     /// The versions of this generation from which the admin has nothing to merge. Only the admin fills it.
     private var examined: Set<RosterStamp> = []
+    /// A version that the admin's restored disk had lost, and that is too large to merge with its own.
+    private var unmerged: Edition?
     private var backup: BackupRoster?
     /// Whether the admin has found, since it started, versions that its disk had lost.
     private var isRestored = false
@@ -152,6 +154,7 @@ package struct AccessKeeper: Sendable {
     package var isAdmin: Bool { signed?.roster.admin == identity.nodeID }
     package var isSaving: Bool { saving != nil }
     package var awaitsKernel: Bool { shownStamp != savedStamp }
+    package var unmergedVersion: UInt64? { unmerged?.stamp.version }
     /// The refused machines, the latest last. Only the admin knows the machines that other members have refused.
     package var waiting: [WaitingMachine] { room.machines }
     /// The machine that the local disk previously belonged to.
@@ -362,10 +365,7 @@ package struct AccessKeeper: Sendable {
             roster.map(theirs.roster.hasCodes) != false
         else { return }
         if let own = signed, own.stamp.hasSameAdmin(as: theirs.stamp) {
-            if isAdmin, let edition, let merged = merge(edition, theirs) {
-                keepBackup(own)
-                return save(merged, isProposal: true)
-            }
+            if merge(theirs) { return }
             markExamined(theirs.stamp)
             guard theirs.stamp >= own.stamp else { return }
             guard theirs.roster.covers(own.roster) else {
@@ -406,6 +406,7 @@ package struct AccessKeeper: Sendable {
         keys = new.keys
         knocker.forgetRefusal()
         refusedVersion = nil
+        if source != nil || previous?.appointment != new.roster.appointment { unmerged = nil }
         unlistedRecords = situation?.table.all.filter { new.roster.machines[$0.nodeID] == nil }.map(\.record) ?? []
         restored = restored.union(previous.map(new.roster.undoneRemovals) ?? []).filter {
             new.roster.machines[$0] != nil
@@ -500,6 +501,7 @@ package struct AccessKeeper: Sendable {
     private mutating func review(_ situation: Situation, _ now: Instant) {
         guard isAdmin, let edition else { return }
         guard situation.isSynchronised, !isSaving else { return noteChange(now) }
+        if let unmerged, merge(unmerged) { return }
         reviewBackup(at: situation.time, now)
         let expiredBy = connected.flatMap { situation.hasMajority && now - $0.at >= Self.grace ? $0.time : nil }
         if !situation.hasMajority {
@@ -531,13 +533,24 @@ package struct AccessKeeper: Sendable {
         savesAt = now
     }
 
-    /// Merges two versions of this admin into a new version. Nil if the lower version adds nothing, or if the result is
-    /// too large.
-    private func merge(_ own: Edition, _ theirs: Edition) -> Edition? {
+    /// Merges another version of this admin with its own.
+    /// - Returns: whether a new version is being saved. False if the lower version adds nothing, or the result is too large.
+    private mutating func merge(_ theirs: Edition) -> Bool {
+        guard isAdmin, let own = edition else { return false }
         let higher = own.stamp < theirs.stamp ? theirs : own
         var draft = RosterDraft(higher.roster, keys: higher.keys, table: RecordTable(), waiting: [])
         draft.merge(own: own.roster, theirs: theirs.roster)
-        return draft.roster == higher.roster ? nil : try? draft.sign(as: identity, crypto)
+        guard draft.roster != higher.roster else {
+            if unmerged?.stamp == theirs.stamp { unmerged = nil }
+            return false
+        }
+        guard let merged = try? draft.sign(as: identity, crypto) else {
+            unmerged = theirs
+            return false
+        }
+        keepBackup(own.signed)
+        save(merged, isProposal: true)
+        return true
     }
 
     private mutating func markExamined(_ stamp: RosterStamp) {

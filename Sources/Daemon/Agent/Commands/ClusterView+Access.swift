@@ -32,6 +32,7 @@ extension ClusterView {
         if gossip.access?.refusal(at: now)?.reason == .needsApproval { status.approval = approvalAsSuccessor }
         if let rival = gossip.access?.rival(at: now), !gossip.isLive(rival) { status.rival = name(of: rival) }
         status.refusedVersion = gossip.access?.refusedVersion
+        status.unmergedVersion = gossip.access?.unmergedVersion
         if let nodes = gossip.access?.restored, !nodes.isEmpty { status.restored = nodes.sorted().map(\.identifier) }
         guard gossip.access?.isAdmin == true else { return status }
         let waiting = waitingMachines.reversed().filter { $0.state != .removed && $0.knock?.ageSeconds ?? 0 < 600 }

@@ -138,6 +138,8 @@ package struct AccessStatus: Codable, Hashable, Sendable {
     package var rival: String?
     /// A later version of the admin that this node refuses, because it lacks an earlier change.
     package var refusedVersion: UInt64?
+    /// A version of the members that the restored admin cannot merge with its own, because the result is too large.
+    package var unmergedVersion: UInt64?
     /// The IDs of removed machines that a recovery has listed again since feltd started.
     package var restored: [NodeIdentifier]?
     /// The latest machines that wait for approval, the latest first. Set only on the admin.

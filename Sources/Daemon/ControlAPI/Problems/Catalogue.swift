@@ -32,6 +32,12 @@ extension Problem {
         fix: .byHand(
             "upgrade the admin if it has gone back; a restored admin catches up once it reaches this machine"),
         hasCheck: false)
+    package static let rosterFull = Problem(
+        "roster-full", .report(62, .failure),
+        "cannot merge its restored rules with the members' rules, because together they are too large",
+        fix: .byHand(
+            "remove rules or machines here, starting with those added since the restore; it then merges by itself"),
+        hasCheck: false)
     package static let alone = Problem(
         "alone", .report(12, .failure), "has a new subnet that no peer has confirmed",
         fix: .byHand("connect it to a member; until then its containers get no answers"), hasCheck: false)
@@ -505,6 +511,6 @@ extension Problem {
         .guestSuspended, .clientOutdated, .deviceSilent, .deviceMoved, .deviceUnforwarded, .guestAddressTaken,
         .deviceBlocked, .overBudget,
         .namesServiceShared, .composePoolCovered, .containersDisconnected, .networkMTU, .networkMasquerade,
-        .otherNetworkDropped, .namesAmbiguous, .namesDisputed, .alertsOff, .keyFileIgnored,
+        .otherNetworkDropped, .namesAmbiguous, .namesDisputed, .alertsOff, .keyFileIgnored, .rosterFull,
     ]
 }

@@ -55,7 +55,7 @@ package enum Detectors {
         guestsUnserved, guestSuspended, clientOutdated, deviceMoved, deviceUnforwarded, deviceSilent, namesNotDiverted,
         namesSkipped, names, namesServiceShared, composePoolCovered, settingFatal, checksumErrors,
         containersDisconnected, networkMTU, networkMasquerade, unencrypted, otherNetworkDropped, namesAmbiguous,
-        namesDisputed, keyFileIgnored,
+        namesDisputed, keyFileIgnored, rosterFull,
     ]
 
     // MARK: Membership
@@ -66,6 +66,7 @@ package enum Detectors {
     package static let alone = Detector(.alone, if: { $0.status?.alone == true })
     package static let trustsRemoved = Detector(.trustsRemoved, all: { $0.status?.access?.restored })
     package static let refusesRoster = Detector(.refusesRoster, one: { $0.status?.access?.refusedVersion })
+    package static let rosterFull = Detector(.rosterFull, one: { $0.status?.access?.unmergedVersion })
     package static let split = Detector(.split, one: { $0.status?.access?.rival })
     package static let accessWaiting = Detector(.accessWaiting, if: lacksRoster)
     package static let gossipVersion = Detector(.gossipVersion, all: { $0.status?.incompatiblePeers })

@@ -76,6 +76,30 @@ extension Integration {
             #expect(run.output.contains("table inet felt-names"))
             #expect(run.output.contains("counter calls_in_"))
         }
+
+        @Test func `rules for more containers than one transaction holds are enforced`() async throws {
+            let lab = try Lab(nodes: 2)
+            let (admin, guest) = (lab.nodes[0], lab.nodes[1])
+            let owner = try await Guest.move(guest)
+            try await lab.startCluster { $0.extra = ["--ipv6"] }
+            let (client, open, closed) = (try admin.addPod(), try guest.addPod(), try guest.addPod())
+            let hosts: ClosedRange<UInt32> = 2...200
+            for host in hosts { try guest.publish("c\(host)", host: host) }
+            try await waitUntil("the names are known", admin.names().count) { $0 == hosts.count }
+            try await lab.enableRoster()
+            let rules = hosts.map { "allow n1 c\($0).n2 tcp/\(1_000 + $0)\n" }.joined() + "allow n1 c2.n2 icmp\n"
+            let apply = try admin.leasectl.run("access", "apply", "-", "--wait", "--timeout", "50s", input: rules)
+            try #require(apply.succeeded, "\(apply)")
+            for restarts in [false, true] {
+                if restarts { try await guest.restart() }
+                try await waitUntil("the rules are in force", guest.leasectl.run("status")) { $0.succeeded }
+                try await waitUntil("the rule opens", client.ping(open, limit: 1)) { $0.succeeded }
+                #expect(try !client.ping(closed, limit: 1).succeeded)
+                let table = try guest.namespace.run("nft", "list", "ruleset").output
+                #expect(hosts.filter { !table.contains("tcp dport \(1_000 + $0) accept") } == [])
+            }
+            #expect(owner.status == nil)
+        }
     }
 }
 

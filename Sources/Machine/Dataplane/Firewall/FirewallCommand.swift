@@ -146,6 +146,7 @@ package enum FirewallError: Error, Hashable, Sendable, CustomStringConvertible {
         case .refused(let tool, let words):
             "\(tool) refused the rules: \(words)"
                 + (words.contains("must be root") || words.contains("ipset") ? "; give feltd CAP_NET_RAW" : "")
+                + (isTooLarge ? "; in an unprivileged container, raise \(Self.sendBufferLimits) on its host" : "")
         }
     }
 
@@ -171,6 +172,11 @@ package enum FirewallError: Error, Hashable, Sendable, CustomStringConvertible {
     }
 
     var isRefusal: Bool { if case .refused = self { true } else { false } }
+
+    /// Whether a transaction exceeds the tool's send buffer, which it cannot enlarge in a user namespace (EMSGSIZE).
+    var isTooLarge: Bool { if case .refused(_, let words) = self { words.contains("Message too long") } else { false } }
+
+    private static let sendBufferLimits = "net.core.wmem_default and net.core.wmem_max"
 
     private static func package(of tool: String) -> String {
         switch tool {

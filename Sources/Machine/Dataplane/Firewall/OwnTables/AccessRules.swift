@@ -238,6 +238,7 @@ package struct AccessRules: Hashable, Sendable {
             }
             result += [Chain(name: name, rules: peers)] + chains(name, grants, port: way.ownPort, otherwise: "return")
         }
+        for index in result.indices { result[index].mayLoadLater = true }
         let lookups = IPFamily.allCases.compactMap { family in
             entries[family].map { "\(family.keyword) \(way.ownAddress) vmap { \($0.joined(separator: ", ")) }" }
         }

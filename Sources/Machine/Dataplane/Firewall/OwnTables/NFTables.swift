@@ -14,6 +14,8 @@ struct TableContents: Equatable {
         var distrustsNFT = false
         /// Descriptions of the chain's first rules, for an operator who lists them. Each begins its rule's comment.
         var notes: [String] = []
+        /// Whether its rules may follow in a later transaction, because the table allows less while the chain is empty.
+        var mayLoadLater = false
     }
 
     var network: IPv4Block
@@ -37,7 +39,8 @@ struct TableContents: Equatable {
         "add table \(family) \(table)\ndelete table \(family) \(table)\n" + definition(of: table)
     }
 
-    /// Writes the table atomically. Deleting one makes nft wait 20 ms for the kernel, so a new table is only added.
+    /// Writes the table atomically, or in parts if it is too large for that. Deleting one makes nft wait 20 ms for the
+    /// kernel, so a new table is only added.
     /// - Parameters:
     ///   - bridges: the trusted ones.
     ///   - more: further commands for the same transaction.
@@ -50,9 +53,29 @@ struct TableContents: Equatable {
             let names = bridges.map { "\"\($0)\"" }.joined(separator: ", ")
             text += "add element \(family) \(table) \(TrustedBridges.set) { \(names) }\n"
         }
-        _ = try FirewallCommand.run(["nft", "-f", "-"], text + more, timeout: timeout)
+        do {
+            _ = try FirewallCommand.run(["nft", "-f", "-"], text + more, timeout: timeout)
+        } catch {
+            guard error.isTooLarge, chains.contains(where: \.mayLoadLater) else { throw error }
+            var first = self
+            first.chains = chains.map { $0.mayLoadLater ? Chain(name: $0.name, rules: []) : $0 }
+            try first.load(as: table, bridges: bridges, with: more, timeout: timeout)
+            return try fill(chains.filter(\.mayLoadLater)[...], in: table)
+        }
         // If the kernel refuses this, nft's encoding is better than none.
         for chain in chains where chain.distrustsNFT { try? rewrite(chain, in: table) }
+    }
+
+    /// Adds the rules of empty chains, and halves each transaction that is too large.
+    private func fill(_ empty: ArraySlice<Chain>, in table: String) throws(FirewallError) {
+        let part = TableContents(network: network, chains: Array(empty), family: family)
+        do {
+            try FirewallCommand.apply(part.definition(of: table))
+        } catch {
+            guard error.isTooLarge, empty.count > 1 else { throw error }
+            try fill(empty.prefix(empty.count / 2), in: table)
+            try fill(empty.dropFirst(empty.count / 2), in: table)
+        }
     }
 
     private func rewrite(_ chain: Chain, in table: String) throws(TableDraft.Failure) {

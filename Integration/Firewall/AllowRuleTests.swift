@@ -303,7 +303,9 @@ extension Integration {
             try await company.enable()
             try await company.expect([company.letter(2, 1)], closed: [])
 
-            try company.command("allow all all --remove")
+            let removal = try company.hq.leasectl.run("allow", "all", "all", "--remove", "--wait", "--timeout", "50s")
+            #expect(removal.status == .exited(5), "\(removal)")
+            #expect(removal.errors.contains("cannot be enforced on n2"), "\(removal)")
             let words = nft == "locked out" ? "tunnels and routes are removed" : "cut off"
             for restarts in [false, true] {
                 if restarts { try await shop.restart() }

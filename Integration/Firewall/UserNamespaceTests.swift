@@ -77,6 +77,37 @@ extension Integration {
             #expect(run.output.contains("counter calls_in_"))
         }
 
+        @Test(arguments: [0, 1])
+        func `--wait fails while a machine's table is too large, and its status names the limits`(index: Int)
+            async throws
+        {
+            let lab = try Lab(nodes: 2)
+            let (admin, guest) = (lab.nodes[0].leasectl, lab.nodes[index])
+            try guest.giveNFT(nil)
+            let script = #"""
+                #!/bin/sh
+                input=$(/bin/cat)
+                case $input in *"chain from_peer"*)
+                    echo "netlink: Error: Could not process rule: Message too long" >&2; exit 1;;
+                esac
+                echo "$input" | /usr/sbin/nft "$@"
+                """#
+            try writeText(script, to: "\(guest.folder)/bin/nft", mode: 0o755)
+            try await lab.startCluster()
+            try await lab.enableRoster()
+            func apply() throws -> Command {
+                try admin.run("access", "apply", "-", "--wait", "--timeout", "50s", input: "allow n1 n2 any\n")
+            }
+            for run in try [apply(), apply()] {
+                try #require(run.status == .exited(5), "\(run)")
+                #expect(run.errors.contains("cannot be enforced on \(guest.name),"), "\(run)")
+            }
+            #expect(try guest.leasectl.run("status").output.contains("net.core.wmem_default and net.core.wmem_max"))
+            try admin.must("invite", "--wait")
+            try guest.giveNFT(nil)
+            try await waitUntil("the rules are in force", apply()) { $0.succeeded }
+        }
+
         @Test func `rules for more containers than one transaction holds are enforced`() async throws {
             let lab = try Lab(nodes: 2)
             let (admin, guest) = (lab.nodes[0], lab.nodes[1])

@@ -43,8 +43,9 @@ package struct AccessKeeper: Sendable {
         /// Publish the result of `draft`. Ignored while `isSaving`.
         case propose(Edition)
         case saved(succeeded: Bool)
-        /// The kernel enforces the current roster. The caller owes this input while `awaitsKernel` is true.
-        case inForce
+        /// The kernel enforces the current roster, or has refused its rules. The caller owes this input while
+        /// `awaitsKernel` is true, and when `isUnenforced` changes.
+        case inForce(isUnenforced: Bool)
         case tick
     }
 
@@ -89,6 +90,7 @@ package struct AccessKeeper: Sendable {
     package private(set) var unlistedRecords: [NodeRecord] = []
 
     package private(set) var savedStamp: RosterStamp?
+    package private(set) var isUnenforced = false
     private var shownStamp: RosterStamp?
     private var saving: (edition: Edition, isProposal: Bool)?
     private var savesAt: Instant?
@@ -177,6 +179,7 @@ package struct AccessKeeper: Sendable {
         shown.helpsRecovery = isManaged
         shown.knowsContainerRules = isManaged
         shown.lacksNames = isManaged && !hasNames
+        shown.isUnenforced = isUnenforced
         return shown
     }
 
@@ -226,7 +229,8 @@ package struct AccessKeeper: Sendable {
         case .survey(let seed): survey.begin(with: knocker.knocks(recoveringWith: seed), now)
         case .propose(let edition): save(edition, isProposal: true)
         case .saved(let succeeded): saved(succeeded, situation, now)
-        case .inForce:
+        case .inForce(let isUnenforced):
+            self.isUnenforced = isUnenforced
             shownStamp = savedStamp
             effects.append(.show)
         case .tick: break

@@ -29,6 +29,7 @@ extension AccessInfo {
             if let stamp = record?.access?.stamp, isKnown(stamp) { row.version = stamp.version }
             let isCovered = roster.rules.contains { $0.to.container != nil && policy.isCovered(node, by: $0) }
             if isCovered, record?.lacks(\.knowsContainerRules) == true { row.ignoresRules = true }
+            if record?.access?.isUnenforced == true { row.unenforced = true }
             machines.append(row)
         }
         machines.sort { ($0.node, $0.nodeID) < ($1.node, $1.nodeID) }

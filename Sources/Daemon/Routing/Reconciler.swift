@@ -133,6 +133,7 @@ package struct Reconciler: Sendable {
     package var firewall: FirewallReport? { rules.report }
     /// Why the firewall's rules are not in place.
     package var rulesProblem: FirewallError? { rules.report?.problem }
+    package var isUnenforced: Bool { if case .unenforced = rulesProblem { true } else { false } }
     /// Whether the firewall can neither enforce the allow rules nor drop the peers' packets.
     package var mustDisconnect: Bool { if case .unenforced(_, isBarred: false) = rulesProblem { true } else { false } }
 

@@ -166,7 +166,8 @@ package struct Routing: Sendable {
         }
         // A pending reconciliation updates the goal itself when it begins.
         if !reconciler.isPending { updateGoal(moment) }
-        if gossip.access?.awaitsKernel == true, reconciler.hasCaughtUp(with: situation(gossip)) {
+        let isUnreported = gossip.access.map { $0.awaitsKernel || $0.isUnenforced != reconciler.isUnenforced } ?? false
+        if isUnreported, reconciler.hasCaughtUp(with: situation(gossip)) {
             effects.append(.rosterInForce)
         }
         outdatedSince = reconciler.isOutdated ? outdatedSince ?? now : nil
@@ -930,7 +931,7 @@ package struct Routing: Sendable {
     private mutating func begin(_ query: PathEndQuery, _ moment: Moment) {
         let (gossip, broken) = (moment.gossip, EndReport([.lacksRoute, .cannotProbe]))
         // Reports this end as broken. Otherwise the peer would blame a firewall between the machines.
-        if case .unenforced = reconciler.rulesProblem { return finish(query, with: broken, moment) }
+        if reconciler.isUnenforced { return finish(query, with: broken, moment) }
         guard let plan = reconciler.report?.plan else {
             let hasFailed = reconciler.problem != nil || reconciler.report != nil
             return finish(query, with: hasFailed ? broken : EndReport(.isStarting), moment)

@@ -114,7 +114,7 @@ package struct SimulatedCluster {
             guard nodes[index].run == run, nodes[index].isRunning else { return }
             nodes[index].disk.access = state
             give(.access(.saved(succeeded: true)), to: index)
-            give(.access(.inForce), to: index)
+            give(.access(.inForce(isUnenforced: false)), to: index)
         case .datagram(let datagram, let key, let source, let destination):
             if let key, nodes[Int(destination)].isRunning, !keys(of: Int(destination)).contains(key) { return }
             arrive(datagram, from: Int(source), at: Int(destination))

@@ -10,6 +10,8 @@ package struct NodeAccess: Hashable, Sendable {
     package var knowsContainerRules = false
     /// True with --no-names. Rules that name a container then open nothing on this node.
     package var lacksNames = false
+    /// Whether the node's kernel has refused the allow rules, so that its containers are cut off.
+    package var isUnenforced = false
 
     package init(stamp: RosterStamp? = nil, voucher: Voucher? = nil) {
         self.stamp = stamp
@@ -79,6 +81,7 @@ extension ByteWriter {
         var flags: UInt8 = access.helpsRecovery ? 1 : 0
         if access.knowsContainerRules { flags |= 2 }
         if access.lacksNames { flags |= 4 }
+        if access.isUnenforced { flags |= 8 }
         if flags != 0 { integer(flags) }
     }
 
@@ -115,6 +118,7 @@ extension ByteReader {
         access.helpsRecovery = flags & 1 != 0
         access.knowsContainerRules = flags & 2 != 0
         access.lacksNames = flags & 4 != 0
+        access.isUnenforced = flags & 8 != 0
         return access
     }
 

@@ -59,7 +59,7 @@ extension Daemon {
             feedAddresses(.devices(routing.guests.links))
         case .storeDevices(let memories): Task { [store = context.store] in await store.save(memories) }
         case .rosterInForce:
-            feedGossip(.access(.inForce))
+            feedGossip(.access(.inForce(isUnenforced: routing.reconciler.isUnenforced)))
             storeOwnRecord()
         case .storePaths(let paths): storingPaths = Task { [store = context.store] in await store.save(paths) }
         case .storeFlannelLeases(let leases): save(leases)

@@ -38,6 +38,8 @@ package struct AccessInfo: Codable, Hashable, Sendable {
         package var version: UInt64?
         /// True if a rule for a container covers the machine, and its release does not know such rules.
         package var ignoresRules: Bool?
+        /// True if the machine cannot enforce the allow rules, and has cut its containers off instead.
+        package var unenforced: Bool?
         /// The machine's latest attempt to get in. Nil unless it was refused recently.
         package var knock: Knock?
 

@@ -10,11 +10,19 @@ extension OperationOptions {
         var result = try options.connect().call(method, request)
         do {
             if wait, !dryRun {
-                try waiter.wait(for: { try options.connect().call(ControlMethods.access) }) { info in
+                let last = try waiter.wait(for: { try options.connect().call(ControlMethods.access) }) { info in
                     result.behind = info.machines(behind: result.version)
                     let live = result.behind.filter { $0.liveness?.isLive == true }
                     guard live.isEmpty else { return "not heard yet by \(live.map(\.node).listed(4))" }
                     return info.applying == true ? "not in force yet on this machine" : nil
+                }
+                let cutOff = last.machines.filter { $0.unenforced == true && $0.liveness?.isLive == true }.map(\.node)
+                // An invitation works without the rules.
+                guard cutOff.isEmpty || result.token != nil else {
+                    throw ControlError(
+                        .conflict,
+                        "the change is stored, but the allow rules cannot be enforced on \(cutOff.listed(4)), whose "
+                            + "containers are cut off; run `leasectl status` there")
                 }
             }
         } catch {

@@ -4,14 +4,16 @@ $(if $(word 2,$(CURDIR)),$(error The path "$(CURDIR)" contains a space; move the
 .DEFAULT_GOAL = help
 .PHONY: help build programs test test-all demo release install clean
 
+# Since Swift 6.4, the default build system writes neither the lists of objects nor the test program that make uses.
+SWIFT_BUILD = swift build --build-system native
 # Nothing links against the programs. Without exported symbols they are 1.6 MB smaller, and the linker removes another
 # 1.4 MB of functions that nothing calls or that equal others.
 RELEASE_FLAGS = -c release --static-swift-stdlib -debug-info-format $(DEBUG_INFO) \
     -Xswiftc -Xfrontend -Xswiftc -function-sections -Xcc -ffunction-sections -Xcc -fdata-sections \
     -Xlinker --no-export-dynamic -Xlinker --icf=safe
-SWIFT_OPTIMISED = PKG_CONFIG_PATH=$(STATIC) swift build $(RELEASE_FLAGS) $(call PRECOMPILED,release)
+SWIFT_OPTIMISED = PKG_CONFIG_PATH=$(STATIC) $(SWIFT_BUILD) $(RELEASE_FLAGS) $(call PRECOMPILED,release)
 SWIFT_RELEASE = $(SWIFT_OPTIMISED) -Xlinker "$$(Packaging/scripts/generate-release.sh)"
-SWIFT_DEBUG = FELT_TEST_INDEX=$(TEST_INDEX) swift build --disable-index-store -debug-info-format $(DEBUG_INFO) \
+SWIFT_DEBUG = FELT_TEST_INDEX=$(TEST_INDEX) $(SWIFT_BUILD) --disable-index-store -debug-info-format $(DEBUG_INFO) \
     $(call PRECOMPILED,debug) $(DEBUG_FLAGS)
 # SwiftPM looks for tests in this index. No other module needs one.
 TEST_INDEX = $(CURDIR)/$(SCRATCH)/$(shell uname -m)-unknown-linux-gnu/debug/index/store

@@ -44,7 +44,7 @@ FUZZ = .build/fuzz/release/felt-fuzz
 # using it.
 FUZZ_MALLOC = $$(case $$target in database) echo 80;; *) echo 16;; esac)
 fuzz: deps
-	FELT_FUZZ=1 swift build -c release --scratch-path .build/fuzz --product felt-fuzz
+	FELT_FUZZ=1 $(SWIFT_BUILD) -c release --scratch-path .build/fuzz --product felt-fuzz
 	@for target in $(FUZZ_TARGETS); do \
 	    mkdir -p .build/fuzz/found/$$target; \
 	    SWIFT_BACKTRACE=enable=no ASAN_OPTIONS=detect_leaks=0:quarantine_size_mb=16 FELT_FUZZ_TARGET=$$target \

@@ -178,7 +178,7 @@ SANITIZED = FELT_SANITIZER=$* FELT_BIN_DIR=.build-$*/debug \
 sanitize: $(addprefix sanitize-,$(SANITIZERS))
 sanitize-%: JOBS ?= 2
 sanitize-%: lab-deps build-tests
-	swift build --build-tests --sanitize=$* --scratch-path .build-$*
+	$(SWIFT_BUILD) --build-tests --sanitize=$* --scratch-path .build-$*
 	rm -rf .build-$*/found && mkdir -p .build-$*/found
 	$(SANITIZED) $(call TESTS,unit-test) --slow --build .build-$*/debug
 	$(SANITIZED) $(call TESTS,integration-test) --slow

@@ -32,7 +32,7 @@ deb: deb-deps programs
 test-deb: is-root machine-deps rpm-deps programs
 	Packaging/scripts/test-deb.sh $(RELEASE)
 	Packaging/scripts/deb.sh $(RELEASE) $(DEB_OUTPUT)
-	for part in up changes service boot names wait many alert rpm; do \
+	for part in up changes service boot names wait many alert deps rpm; do \
 	    Packaging/scripts/test-$$part.sh $(DEB_OUTPUT)/felt_"$$($(RELEASE)/leasectl --version)"_*.deb || exit; \
 	done
 

@@ -1,4 +1,4 @@
-# Runs the linters, the tests and the quick proofs for each push and pull request.
+# Runs .ci/run for each push and pull request.
 name: test
 on:
   push:
@@ -10,28 +10,19 @@ concurrency:
   group: test-${{ github.ref }}
   cancel-in-progress: true
 jobs:
-  lint:
-    runs-on: ubuntu-24.04
-    timeout-minutes: 15
-    container: swift:6.3.1-bookworm
-    steps:
-      - run: apt-get update && apt-get install -y make python3
-      - uses: actions/checkout@v4
-      # The job `test` fails on a compiler's warning.
-      - run: make --keep-going lint-swift lint-scripts
   test:
     strategy:
       fail-fast: false
       matrix:
         runner: [ubuntu-24.04, ubuntu-24.04-arm]
     runs-on: ${{ matrix.runner }}
-    timeout-minutes: 90
-    env:
-      FELT_WARNINGS_ARE_ERRORS: 1
+    timeout-minutes: 180
     container:
       image: swift:6.3.1-bookworm
       # The tests make network namespaces, and leave orphaned processes to be reaped.
-      options: --privileged --init
+      # In a cgroup namespace of its own, LXD starts nothing after podman has run, and the reverse.
+      # The test kernel keeps its memory in /dev/shm, and runs code from there.
+      options: --privileged --init --cgroupns=host --tmpfs /dev/shm:exec
       # The storage of podman and Docker does not work on the job's overlay file system.
       volumes: [/tmp, "/lib/modules:/lib/modules:ro"]
     steps:
@@ -39,10 +30,12 @@ jobs:
       - uses: actions/checkout@v4
       - run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
       - run: .ci/kernel/load-modules
-      - run: make --keep-going test-all check-ledger sim-quick
+      - run: .ci/run
       - if: failure()
         uses: actions/upload-artifact@v4
         with:
           name: logs-${{ matrix.runner }}
-          path: .build/logs
+          path: |
+            /var/cache/felt-ci/*/felt/.build/ci
+            /var/cache/felt-ci/*/felt/.build/logs
           include-hidden-files: true

@@ -69,7 +69,7 @@ as_user=(setpriv --reuid 1001 --regid 1001 --clear-groups)
 expect_refusal 'sudo env "PATH=\$PATH" make test ONLY=Paths`' later-swift "${as_user[@]}" make test ONLY=Paths
 expect_refusal 'needs root' later-swift "${as_user[@]}" make install
 script "$work/later-swift/dpkg-query" <<<'echo not-installed'
-expect_refusal 'sudo apt-get install .*libmnl-dev.* rpm' later-swift "${as_user[@]}" make release
+expect_refusal 'sudo Make/install-packages.sh .*libmnl-dev.* rpm' later-swift "${as_user[@]}" make release
 mkdir "$work/clone/.build"
 expect_refusal 'belongs to another user' later-swift "${as_user[@]}" make release
 
@@ -79,6 +79,19 @@ script "$work/apt/apt-get" <<<"mkdir $work/apt/lock && sleep 0.5 && rmdir $work/
 PATH=$work/apt:$PATH "$work/clone/Make/install-packages.sh" first >/dev/null &
 PATH=$work/apt:$PATH "$work/clone/Make/install-packages.sh" second >/dev/null || fail "the second one met apt's lock"
 wait $! || fail "the first one met apt's lock"
+
+echo "== the packages' lock works on NFS, which locks only files that are open for writing"
+script "$work/nfs/flock" <<<'grep -q "^flags:.*[12]$" "/proc/self/fdinfo/$1"'
+PATH=$work/nfs:$PATH "$work/clone/Make/install-packages.sh" coreutils || fail "the lock's file is not open for writing"
+
+echo "== make asks for the build system whose files it uses, which Swift 6.4 no longer takes by default"
+builds=$(run_make no-swift make --dry-run --ignore-errors --old-file={deps,lab-deps} build programs build-tests \
+    build-unit-tests debug-feltd sanitize-address | grep 'swift build')
+if grep -v -e '--build-system native' <<<"$builds"; then fail "these commands take the default"; fi
+
+echo "== the workflow runs the same gate, with the host's cgroups"
+grep -qx ' *- run: .ci/run' .github/workflows/test.yml || fail "test.yml does not call .ci/run"
+grep -q 'options: .*--cgroupns=host' .github/workflows/test.yml || fail "test.yml has a cgroup namespace"
 
 echo "== under sudo, make finds swiftly's toolchain, and the programs in /usr/sbin"
 home=$work/home

@@ -35,6 +35,15 @@ on 1 'feltd up --dns-port 8553 >/dev/null'
 until_true on 1 "ss -lun | grep :8553 && $fetch"
 step "names resolve while feltd is stopped, and at another port"
 
+for _ in 1 2 3; do on 2 'dpkg -i /root/felt.deb; leasectl status; getent hosts db.felt.internal' >/dev/null; done
+drop_in 2 felt-dns.service <<<$'[Service]\nExecStart=\nExecStart=/bin/sh -c "sleep 3; exec leasectl names serve"'
+on 2 'dpkg -i /root/felt.deb; leasectl status' >/dev/null
+drop_in 2 felt-dns.service <<<$'[Service]\nExecStart=\nExecStart=/bin/sleep 600'
+on 2 'timeout 20 dpkg -i /root/felt.deb >/dev/null'
+on 2 'rm -r /etc/systemd/system/felt-dns.service.d; systemctl daemon-reload'
+on 2 'systemctl stop felt-dns; timeout 8 dpkg -i /root/felt.deb >/dev/null; systemctl start felt-dns'
+step "an installation returns when names answer again, and does not wait long for them"
+
 on 2 'systemctl stop docker.service 2>/dev/null; sleep 4; ! systemctl is-active --quiet docker.service'
 until_true on 1 '! getent hosts db.felt.internal'
 power_off 2

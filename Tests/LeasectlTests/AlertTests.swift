@@ -392,6 +392,63 @@ import Testing
         #expect(pass(9) == (rule == nil ? ["shop9 is not in the cluster, but --expect names it"] : []))
     }
 
+    @Test func `a group's container is expected on each of its machines, also on one that joins later`() throws {
+        try expect("till.shops")
+        cluster.fake.isManaged = true
+        cluster.containers = [2: ["till"], 3: ["till"], 4: ["till"]]
+        #expect(pass(9) == [])
+        cluster.containers[3] = ["db"]
+        #expect(pass(3) == ["shop3 is missing the container till"])
+        #expect(last?.faults.map(\.container) == ["till.shop3"])
+        cluster.containers[3] = ["till"]
+        #expect(pass(9) == ["shop3 recovered"])
+        cluster.fake = FakeCluster(size: 5)
+        cluster.fake.isManaged = true
+        #expect(pass(3) == ["shop5 is missing the container till"])
+    }
+
+    @Test func `a group's fault outlasts a survey without groups, and is dropped if the machine leaves the group`()
+        throws
+    {
+        try expect("till.shops", "db.office")
+        cluster.fake.isManaged = true
+        cluster.containers = [1: ["db"], 2: ["till"], 4: ["till"]]
+        #expect(pass(3).count == 1)
+        cluster.fake.isManaged = false
+        #expect(pass(1) == [])
+        cluster.fake.isManaged = true
+        #expect(pass(9) == [])
+        #expect(tracker.open.count == 1)
+        cluster.fake.group = "depots"
+        #expect(pass(1) == [])
+        #expect(tracker.open.isEmpty)
+    }
+
+    @Test func `a group without machines is a fault until it has one`() throws {
+        try expect("till.depots")
+        cluster.fake.isManaged = true
+        cluster.containers = [2: ["till"], 3: ["till"], 4: ["till"]]
+        #expect(pass(9) == ["depots is not in the cluster, but --expect names it"])
+        cluster.fake.group = "depots"
+        #expect(pass(9) == ["depots recovered"])
+    }
+
+    @Test func `a group's machine that expires closes its fault`() throws {
+        try expect("till.shops")
+        cluster.fake.isManaged = true
+        cluster.containers = [2: ["till"], 4: ["till"]]
+        #expect(pass(3).count == 1)
+        cluster.expired = [3]
+        #expect(pass(99) == ["shop3 expired or forgotten"])
+    }
+
+    @Test func `a word that names a machine and a group means the machine`() throws {
+        try expect("till.shop2")
+        cluster.fake.isManaged = true
+        cluster.fake.group = "shop2"
+        #expect(pass(9) == ["shop2 is missing the container till"])
+    }
+
     @Test func `a watcher that loses its names says so`() throws {
         try expect("till.shop2")
         names = .off

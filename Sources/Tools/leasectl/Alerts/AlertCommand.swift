@@ -29,7 +29,9 @@ struct AlertCommand: ParsableCommand {
     @Option(help: IgnoreRule.help)
     var ignore: [String] = []
     @Option(
-        help: ArgumentHelp("A container that should run, such as till.shop3. Repeatable.", valueName: "name.machine"))
+        help: ArgumentHelp(
+            "A container that should run on a machine, such as till.shop3, or on each machine of a group. Repeatable.",
+            valueName: "name.machine"))
     var expect: [String] = []
     @Option(
         help: ArgumentHelp("List the open and the ignored faults this often, such as 1d.", valueName: "duration"),

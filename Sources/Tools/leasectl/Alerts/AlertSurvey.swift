@@ -55,12 +55,13 @@ struct AlertSurvey {
         callers = Set(calling.map(\.nodeID))
         let hasUplink = !calling.isEmpty
         heard = Set(running.filter { $0.isSelf || hasUplink }.map(\.nodeID))
-        let containers = Set(expected.map(\.text))
-        let counts = { (fault: MachineFault) in
-            fault.container.map(containers.contains) ?? (fault.fails || fault.isSilence || warnings)
+        let containers = Set(expected.flatMap { [$0] + ($0.members(in: fleet) ?? []) }.map(\.text))
+        let counts = { (fault: MachineFault) -> Bool in
+            guard let container = fault.container else { return fault.fails || fault.isSilence || warnings }
+            return containers.contains(container) || expected.contains { $0.mayCover(fault, in: fleet) }
         }
         isWanted = { counts($0) && !ignored.covers($0) }
-        let missing = expected.compactMap { check($0, in: fleet, names) }
+        let missing = expected.flatMap { check($0, in: fleet, names) }
         for fault in fleet.machineFaults + missing where counts(fault) && !isExplained(fault) {
             if ignored.covers(fault) {
                 hiddenFaults[fault.key] = hiddenFaults[fault.key] ?? fault
@@ -82,16 +83,28 @@ struct AlertSurvey {
         rows.values.contains { $0.node == machine.node && $0.nodeID != machine.nodeID }
     }
 
-    /// Checks one value of --expect. If its name is published, adds it to `foundNames`.
-    /// - Returns: a fault if the name is certainly missing, or if the watcher's --no-names prevents the check. Nil if
-    ///   the name is published, or if the survey cannot tell yet.
-    private mutating func check(_ expected: ExpectedName, in fleet: Fleet, _ names: Names) -> MachineFault? {
-        guard isReady, let watcher = fleet.rows.first(where: \.isSelf) else { return nil }
-        if case .off = names { return expected.fault(ofWatcher: watcher) }
+    /// Checks one value of --expect.
+    /// - Returns: a fault for each container that is certainly missing, or one if the watcher's --no-names prevents the
+    ///   check.
+    private mutating func check(_ expected: ExpectedName, in fleet: Fleet, _ names: Names) -> [MachineFault] {
+        guard isReady, let watcher = fleet.rows.first(where: \.isSelf) else { return [] }
+        if case .off = names { return [expected.fault(ofWatcher: watcher)] }
+        guard case .listed(let names) = names else { return [] }
+        let members = expected.members(in: fleet)
+        // This ends the fault that the group is unknown, or cannot be checked.
+        if members != nil { foundNames.insert(expected.text) }
+        return (members ?? [expected]).compactMap { check($0, in: fleet, among: names, from: watcher) }
+    }
+
+    /// Checks one container. If its name is published, adds it to `foundNames`.
+    /// - Returns: nil if the name is published, or if the survey cannot tell yet.
+    private mutating func check(
+        _ expected: ExpectedName, in fleet: Fleet, among names: [NameInfo], from watcher: MachineRow
+    ) -> MachineFault? {
         let machines = expected.machines(in: fleet)
         let running = machines.filter { heard.contains($0.nodeID) && $0.report?.ready != false }
         let isUnknown = machines.isEmpty && !expected.isOnlyListed(in: fleet)
-        guard case .listed(let names) = names, isUnknown || !running.isEmpty else { return nil }
+        guard isUnknown || !running.isEmpty else { return nil }
         guard let fault = expected.fault(on: running, among: names) else {
             foundNames.insert(expected.text)
             return nil

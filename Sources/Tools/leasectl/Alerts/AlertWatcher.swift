@@ -51,7 +51,7 @@ struct AlertWatcher {
     private func expectationNotes(in fleet: Fleet) -> [String] {
         guard !expected.isEmpty else { return [] }
         guard let names = try? settings.options.connect().names() else { return ["--expect: feltd has no names yet"] }
-        return expected.compactMap { expected in
+        return expected.flatMap { $0.members(in: fleet) ?? [$0] }.compactMap { expected in
             let machines = expected.machines(in: fleet)
             let running = machines.filter { $0.liveness.isLive == true }
             if running.isEmpty, !machines.isEmpty { return "--expect \(expected.text): its machine is down" }

@@ -7,7 +7,10 @@ struct ExpectedName {
     static let code = "container-missing"
 
     private let name: String
-    private let machine: String
+    /// The machine or the group.
+    private var machine: String
+    /// The group's member that this value stands for. Nil for a value of --expect itself.
+    private var member: NodeIdentifier?
 
     /// Such as till.shop3.
     var text: String { "\(name).\(machine)" }
@@ -18,7 +21,8 @@ struct ExpectedName {
         guard labels.count == 2 || hasSuffix, labels.allSatisfy(Self.isLabel) else {
             throw ControlError(
                 .badRequest,
-                "--expect \(quoted(text)): write one NAME.MACHINE as DNS spells it, such as till.shop3; see `leasectl names`"
+                "--expect \(quoted(text)): write one NAME.MACHINE or NAME.GROUP as DNS spells it, such as till.shop3; "
+                    + "see `leasectl names`"
             )
         }
         name = String(labels[0])
@@ -29,9 +33,30 @@ struct ExpectedName {
         (1...63).contains(text.utf8.count) && text.allSatisfy(\.isOfPlainName)
     }
 
+    /// For NAME.GROUP, a value for each machine of the group that has a record. Nil unless the last word is a group
+    /// with machines, and no machine's name.
+    func members(in fleet: Fleet) -> [ExpectedName]? {
+        guard machines(in: fleet).isEmpty, !isOnlyListed(in: fleet) else { return nil }
+        let rows = fleet.members.filter { $0.groups?.contains(machine) == true }
+        guard !rows.isEmpty || fleet.forgotten.contains(where: { $0.groups.contains(machine) }) else { return nil }
+        return rows.map { row in
+            var expected = self
+            expected.machine = String(row.node.lowercased().prefix { $0 != "." })
+            expected.member = row.nodeID
+            return expected
+        }
+    }
+
+    /// Whether the fault may be about a machine of this group whose groups are unknown now, or that is gone.
+    func mayCover(_ fault: MachineFault, in fleet: Fleet) -> Bool {
+        guard fault.container?.hasPrefix(name + ".") == true, machines(in: fleet).isEmpty else { return false }
+        return !fleet.members.contains { $0.groups != nil && fault.nodeIDs.contains($0.nodeID) }
+    }
+
     /// The members that MACHINE stands for. After a new installation there are two.
     func machines(in fleet: Fleet) -> [MachineRow] {
-        fleet.members.filter { row in
+        if let member { return fleet.members.filter { $0.nodeID == member } }
+        return fleet.members.filter { row in
             [row.node, row.member?.dnsName].contains { $0?.isMachine(called: machine) == true }
         }
     }
@@ -49,7 +74,9 @@ struct ExpectedName {
             )
         }
         let published = names.filter { name in machines.contains { $0.nodeID == name.nodeID } }
-        guard !published.contains(where: { $0.fullName.hasPrefix(text + ".") }) else { return nil }
+        // A member's DNS name may differ from the name that it gives itself.
+        let prefix = (member == nil ? text : name) + "."
+        guard !published.contains(where: { $0.fullName.hasPrefix(prefix) }) else { return nil }
         let others = "; the machine has no names at all, so its runtime may be down, or its feltd may have --no-names"
         return MachineFault(
             machines: [.init(node: row.label, nodeID: row.nodeID)], code: Self.code,

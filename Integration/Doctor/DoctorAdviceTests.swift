@@ -189,6 +189,17 @@ extension Integration {
             }
         }
 
+        @Test func `settings for alerts are noted until their unit is enabled`() async throws {
+            let lab = try await Lab.cluster(nodes: 2)
+            let (node, administrator) = (lab.nodes[0], lab.administrator)
+            #expect(try node.doctor(files: ["etc/felt/alert.env": "FELT_ALERT_RUN=true\n"]).ids == [])
+            try makeFolder("\(node.folder)/root/run/systemd/system")
+            try await administrator.fix("alerts-off", isAlone: true) { _, _ in
+                #expect(administrator.calls.last == "systemctl enable --now felt-alert")
+                _ = try node.doctor(files: ["etc/systemd/system/multi-user.target.wants/felt-alert.service": ""])
+            }
+        }
+
         @Test func `a machine without nft is cut off by allow rules until nft is installed`() async throws {
             let lab = try Lab(nodes: 2)
             let (admin, shop) = (lab.nodes[0], lab.nodes[1])

@@ -71,6 +71,11 @@ final class WalkThrough {
 
         try paste([.rules], on: hq)
         try await expectRules(db: db, shops: [(shop1, till1), (shop2, till2)])
+        // As `systemctl enable` does.
+        let links = ["felt-alert", "felt-web"].map { "/etc/systemd/system/multi-user.target.wants/\($0).service" }
+        for link in links {
+            try hq.paste("mkdir -p $(dirname \(link)); ln -s /lib/systemd/system/$(basename \(link)) \(link)")
+        }
         try paste([.backup], on: hq)
         try await waitUntil("feltd is back", hq.node.leasectl.status().peers.alive) { $0 == 2 }
 
@@ -88,6 +93,7 @@ final class WalkThrough {
         try paste([.restore, .network, .database], on: hq)
         db = try await witness("db", on: hq)
         #expect(db.address == formerAddress)
+        for link in links { try hq.paste("test -L \(link)") }
         try await expectRules(db: db, shops: [(shop1, till1), (shop2, till2)])
         // hq is still the admin.
         try hq.paste("leasectl allow shops shops")

@@ -2,11 +2,12 @@
 # Follows the alerts in Documentation/guide/monitoring.md, against servers on the machine itself: test-alert.sh PACKAGE.
 # shellcheck disable=SC2016  # The machines expand these.
 set -euo pipefail
-page=$(dirname "$0")/../../Documentation/guide/monitoring.md
+guide=$(dirname "$0")/../../Documentation/guide
 # shellcheck source=Packaging/scripts/machines.sh
 . "$(dirname "$0")/machines.sh"
 
-block() { sed -n "/<!-- run: alert $1 -->/,/^\`\`\`\$/p" "$page" | sed '1,2d; $d'; }
+labelled() { sed -n "/<!-- run: $1 -->/,/^\`\`\`\$/p" "$guide/$2" | sed '1,2d; $d'; } # label, page
+block() { labelled "alert $1" monitoring.md; }
 configure() { on 1 'cat >/etc/felt/alert.env'; }
 received() { on 1 "grep -q '$2' /srv/$1"; }
 start_inbox() {
@@ -82,6 +83,17 @@ until_true received chat.example.com '^Felt: shop2 is stopped'
 until_true on 1 'test -e /srv/hc-ping.com'
 on 1 'test "$(grep -c "^Felt: shop2 " /srv/chat.example.com)" = 1'
 step "an undelivered message outlasts a power cut, and arrives once"
+
+on 1 "systemctl enable --quiet felt-web; cd /srv; $(labelled 'chain backup' walk-through.md)"
+on 1 'dpkg --purge felt >/dev/null 2>&1'
+install_on 1 "$1"
+on 1 "cd /srv; $(labelled 'chain restore' walk-through.md)" >/dev/null
+power_off 1
+boot 1
+for unit in felt-alert felt-web; do until_true on 1 "systemctl is-active $unit"; done
+refuses 1 'leasectl doctor -o json | grep alerts-off'
+on 1 'systemctl disable --quiet felt-alert; leasectl doctor -o json | grep -q alerts-off'
+step "the walk-through's restore brings the units back, and doctor notes alerts that are off"
 
 refuses 1 '{ journalctl; systemctl show felt-alert felt-alert-test; } | grep "SEC[R]ET"'
 on 1 'dpkg --purge felt >/dev/null 2>&1; test ! -e /etc/felt/alert.env; test ! -e /var/lib/private/leasectl-alert'

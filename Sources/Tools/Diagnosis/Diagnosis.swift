@@ -17,7 +17,7 @@ package enum Diagnosis {
     private static let checks: [Check] = [
         one(DaemonChecks.down), one(DaemonChecks.notReady), one(DaemonChecks.separated), DaemonChecks.waiting,
         one(PeerChecks.ownAddress), one(PeerChecks.udp), one(DaemonChecks.alone),
-        one(MachineChecks.clock), ProgramChecks.versions, ProgramChecks.cni,
+        one(MachineChecks.clock), one(MachineChecks.alerts), ProgramChecks.versions, ProgramChecks.cni,
         one(StoreChecks.unreadable), one(StoreChecks.damaged), one(StoreChecks.unwritable), one(StoreChecks.slow),
         one(StoreChecks.busy), one(DaemonChecks.unenforced), DaemonChecks.undoneRemovals,
         one(ClusterChecks.unknownKey), one(ClusterChecks.fullTable), ClusterChecks.names, ClusterChecks.fingerprints,
@@ -202,6 +202,7 @@ extension Facts {
 
     /// Seconds since 1970.
     var wallClock: Int64 = 1 << 31
+    var hasIdleAlerts = false
     /// The problems that feltd has reported both before and after the checks.
     var reported: [Problem] = []
     var shell = OperatorShell()

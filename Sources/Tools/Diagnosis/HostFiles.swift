@@ -39,6 +39,13 @@ package struct HostFiles: Sendable {
         return try? AnyIPAddress(parsing: text)
     }
 
+    /// Whether alerts are configured, but systemd does not start their unit at boot. A masked unit is off on purpose.
+    var hasIdleAlerts: Bool {
+        let links = ["multi-user.target.wants/felt-alert.service", "felt-alert.service"]
+        return exists("/etc/felt/alert.env") && exists("/run/systemd/system")
+            && !links.contains { exists("/etc/systemd/system/\($0)") }
+    }
+
     // MARK: udev and systemd-networkd
 
     /// systemd's configuration folders, in the reverse order of systemd.link(5), so that later folders hide earlier

@@ -271,7 +271,7 @@ extension StatusInfo.Note {
     }
 }
 
-/// Clock and checksums.
+/// Clock, alerts and checksums.
 enum MachineChecks {
     /// The earliest plausible Unix time, 2020-01-01. No version of Felt is older.
     private static let oldest: Int64 = 1_577_836_800
@@ -281,6 +281,14 @@ enum MachineChecks {
         return Finding(
             .clockUnset, what: "the wall clock says \(1970 + max(0, facts.wallClock) / 31_556_952)",
             why: "Felt does not need the clock, but certificates, logs and whatever runs in containers do.")
+    }
+
+    static func alerts(_ facts: Facts) -> Finding? {
+        guard facts.hasIdleAlerts else { return nil }
+        return Finding(
+            .alertsOff, what: "/etc/felt/alert.env exists, but felt-alert is not enabled",
+            why: "This machine sends no alerts after a boot.",
+            fix: .run("systemctl enable --now felt-alert", note: "if it should send none, remove that file"))
     }
 
     /// The notes on wrong checksums that feltd does not report. They may be old, or a stranger's.

@@ -39,6 +39,7 @@ package struct Collector {
         clock_gettime(CLOCK_REALTIME, &clock)
         var facts = try factsBySubject(progress)
         facts.wallClock = Int64(clock.tv_sec)
+        facts.hasIdleAlerts = files.hasIdleAlerts
         facts.environmentProblems = ServiceEnvironment(path: ServiceEnvironment.path(of: instance), root: files.root)
             .problems()
         return facts

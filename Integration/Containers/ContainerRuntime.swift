@@ -175,6 +175,13 @@ final class ContainerRuntime {
             log: "\(folder)/callers")
     }
 
+    /// Answers each TCP connection to port 7001 of a container with its name, over IPv4 and IPv6.
+    func answerWithName(_ container: String) throws -> BackgroundProcess {
+        try machine.start(
+            try network(of: container) + ["socat", "TCP6-LISTEN:7001,fork,reuseaddr", "SYSTEM:echo \(container)"],
+            log: "\(folder)/names")
+    }
+
     /// The arguments that run a program in a container's network.
     func inside(_ container: String) throws -> [String] { machine.inside(try network(of: container)) }
 

@@ -139,33 +139,105 @@ extension Integration {
                     ])
                 }
                 if runtime.isPodman3 {
-                    #expect(changed.errors.contains("new addresses for"), "\(changed)")
                     #expect(changed.errors.contains("recreate fixed, off") == (subnet == 9), "\(changed)")
-                    for name in names {
-                        #expect(try await runtime.address(of: name).hasPrefix("10.244.\(subnet)."))
-                        #expect(try runtime.run(in: name, ["ip", "link"]).output.contains("mtu 1400"))
-                    }
-                    continue
                 }
                 for (name, address) in zip(names, before) {
                     let present = try await runtime.address(of: name)
                     if kind == .lxd, name == "first", subnet == 9 {
                         // The runtime's DHCP server chooses anew.
                         #expect(present.hasPrefix("10.244.9."))
-                    } else if kind == .docker, name == "third" {
-                        // It takes the free address below its own.
-                        #expect(present == "10.244.\(subnet).3")
-                        #expect(subnet == 9 || changed.errors.contains("new addresses for third\n"), "\(changed)")
                     } else {
                         #expect(present == address.replacing(".7.", with: ".\(subnet)."), "\(name) has \(present)")
                     }
                 }
                 let links = try runtime.run(in: "fixed", ["ip", "link"]).output
-                #expect(links.contains(mac) && links.contains("mtu 1400"))
+                #expect(links.contains(mac) || runtime.isPodman3)
+                #expect(links.contains("mtu 1400"))
             }
             guard kind != .lxd, !runtime.isPodman3 else { return }
             try runtime.mustRun(["start", "off"])
             #expect(try await runtime.address(of: "off") == "10.244.9.88")
+        }
+
+        /// Gives a machine without feltd a lease with both families, and runs `leasectl network`.
+        @discardableResult private func fit(_ runtime: ContainerRuntime, mtu: Int) throws -> Command {
+            let lease = [
+                "NETWORK=10.244.0.0/16", "SUBNET=10.244.7.1/24", "IPV6_NETWORK=fd00::/24", "IPV6_SUBNET=fd00:7::1/64",
+                "MTU=\(mtu)", "IPMASQ=false",
+            ]
+            let text = lease.map { "FLANNEL_\($0)\n" }.joined()
+            try writeText(text, to: runtime.machine.node.subnetFile)
+            return try runtime.fitNetwork()
+        }
+
+        /// The addresses of the containers, as a client keeps them that resolves names only once.
+        private func resolve(_ names: [String], on runtime: ContainerRuntime) async throws -> [String: String] {
+            var containers: [String: String] = [:]
+            for name in names {
+                containers[try await runtime.address(of: name)] = name
+                let shown = try runtime.run(in: name, ["ip", "-6", "address"]).output
+                if let match = shown.firstMatch(of: /fd00:7:[0-9a-f:]+/) { containers["[\(match.0)]"] = name }
+            }
+            return containers
+        }
+
+        /// Expects that a connection to each address arrives at its container.
+        private func expectArrivals(at containers: [String: String], on runtime: ContainerRuntime) async throws {
+            let servers = try Set(containers.values).map(runtime.answerWithName)
+            for (address, name) in containers {
+                var answer: [String] = []
+                try await waitUntil("\(address) answers") {
+                    let call = try runtime.machine.run(["socat", "-u", "TCP:\(address):7001,connect-timeout=2", "-"])
+                    answer = call.lines
+                    return answer.isEmpty ? call.report + servers.map(\.log).joined() : nil
+                }
+                #expect(answer == [name], "at \(address)")
+            }
+        }
+
+        @Test(.repeated(by: .newestRuntimes), arguments: ContainerRuntime.Kind.chosen)
+        func `a client that keeps an address reaches the same container after the network was replaced`(
+            kind: ContainerRuntime.Kind
+        ) async throws {
+            let runtime = try await ContainerRuntime(kind, on: try Lab(nodes: 1).nodes[0])
+            try await runtime.start()
+            try runtime.install()
+            try fit(runtime, mtu: 1_450)
+            for name in ["old", "blog", "admin"] { try runtime.startContainer(name) }
+            let containers = try await resolve(["blog", "admin"], on: runtime)
+            try runtime.mustRun(kind == .lxd ? ["stop", "--force", "old"] : ["kill", "old"])
+            try fit(runtime, mtu: 1_400)
+            if kind == .lxd { for name in ["admin", "blog"] { try runtime.restartContainer(name) } }
+            try await expectArrivals(at: containers, on: runtime)
+        }
+
+        @Test func `Docker's containers keep their addresses above gaps, and the gaps stay free`() async throws {
+            let docker = try await ContainerRuntime(.docker, on: try Lab(nodes: 1).nodes[0])
+            try await docker.start()
+            try docker.install()
+            try fit(docker, mtu: 1_450)
+            // Their IPv4 and IPv6 addresses are in different orders.
+            try docker.startContainer("db", options: ["--ip", "10.244.7.2", "--ip6", "fd00:7::2"])
+            try docker.startContainer("proxy", options: ["--ip", "10.244.7.77"])
+            for name in ["gone", "blog", "admin"] { try docker.startContainer(name) }
+            var containers = try await resolve(["db", "proxy", "blog", "admin"], on: docker)
+            try docker.mustRun(["kill", "db", "gone"])
+            #expect(try !fit(docker, mtu: 1_400).errors.contains("new addresses"))
+
+            // As a power cut during a replacement leaves it.
+            try docker.mustRun([
+                "network", "create", "--driver=macvlan", "--opt=parent=felt0", "--subnet=10.244.7.0/24",
+                "--ip-range=10.244.7.2/32", "--gateway=10.244.7.2", "felt.gaps",
+            ])
+            #expect(try !fit(docker, mtu: 1_380).errors.contains("fixed"))
+            #expect(try !docker.mustRun(["network", "ls"]).output.contains("gaps"))
+            #expect(try !docker.mustRun(["inspect", "blog", "admin"]).output.contains("IPv4Address"))
+
+            try docker.mustRun(["start", "db"])
+            try docker.startContainer("new")
+            containers["10.244.7.3"] = "new"
+            containers["[fd00:7::4]"] = "new"
+            try await expectArrivals(at: containers, on: docker)
         }
 
         @Test func `after its network was replaced, Docker starts the containers in any order`() async throws {
@@ -193,7 +265,6 @@ extension Integration {
                 #expect(try docker.run(in: "web", ["ping", "-c", "1", "-w", "5", "10.244.7.3"]).succeeded)
             }
 
-            try docker.mustRun(["rm", "--force", "third"])
             try docker.mustRun(["create", "--name=db", "--network=felt", "--ip=10.244.7.2", "busybox", "sleep", "3600"])
             let advice = try #require(fit(mtu: 1_450).errors.firstMatch(of: /to start db, run: (.*)/)).1
             try docker.machine.mustRun(["sh", "-euc", String(advice)])

@@ -33,14 +33,15 @@ import Testing
         plan.steps.filter { $0.container != nil }.map { $0.arguments.dropFirst(3).joined(separator: " ") }
     }
 
-    @Test func `only fixed addresses are asked for, and they come before the others`() throws {
+    @Test func `only fixed addresses are asked for, and the containers connect in the order of their addresses`() throws
+    {
         var facts = try facts(
             container("off"), container("high", "ip=10.244.7.9"), container("low", "ip=10.244.7.4"),
             container("db", "fixed=10.244.7.77"))
         facts.waiting = [container("left", "fixed=10.244.7.2"), container("between", "ip=10.244.7.6")]
         #expect(
             connections(of: NetworkPlan(for: try network("FLANNEL_MTU=1400"), facts)) == [
-                "--ip 10.244.7.2 felt left", "--ip 10.244.7.77 felt db", "felt low", "felt between", "felt high",
+                "--ip 10.244.7.2 felt left", "felt low", "felt between", "felt high", "--ip 10.244.7.77 felt db",
                 "felt off",
             ])
     }
@@ -62,16 +63,48 @@ import Testing
         #expect(plan.backlog.disconnected.filter(\.isBound).map(\.name) == ["web"])
     }
 
-    @Test func `a container with a fixed IPv6 address is connected before another one can take that`() throws {
-        let facts = try facts(container("db", "fixed=10.244.7.50"), container("web", "ip=10.244.7.2", "ip6=fd00:7::2"))
+    @Test func `only a fixed IPv6 address is asked for`() throws {
+        let facts = try facts(
+            container("db", "ip=10.244.7.2", "ip=fd00:7::3"), container("web", "ip=10.244.7.3", "ip6=fd00:7::2"))
         let plan = NetworkPlan(for: try network("FLANNEL_IPV6_SUBNET=fd00:7::1/64"), facts)
-        #expect(connections(of: plan) == ["--ip6 fd00:7::2 felt web", "--ip 10.244.7.50 felt db"])
+        #expect(connections(of: plan) == ["felt db", "--ip6 fd00:7::2 felt web"])
     }
 
-    @Test func `a high fixed IPv6 address does not change the order of the IPv4 addresses`() throws {
-        let facts = try facts(container("db", "ip=10.244.7.2"), container("web", "ip=10.244.7.3", "ip6=fd00:7::25"))
-        let plan = NetworkPlan(for: try network("FLANNEL_IPV6_SUBNET=fd00:7::1/64"), facts)
-        #expect(connections(of: plan) == ["felt db", "--ip6 fd00:7::25 felt web"])
+    @Test(arguments: [
+        ("ip=10.244.7.140", 24), ("ip=10.244.7.90", 25), ("fixed=10.244.7.140", 25), ("ip=10.244.7.230", 25),
+    ])
+    func `the range reaches the addresses that Docker had chosen, except in the guests' block`(
+        address: String, length: Int
+    ) throws {
+        let command = try network().creating(for: [container("web", address[...])]).asShellText
+        #expect(command.contains("--ip-range 10.244.7.0/\(length)"))
+    }
+
+    /// .1 is the gateway, a container has .3, and .5 is a guest's.
+    private func pool() throws -> DockerPool {
+        let text = """
+            {"IPAM": {"Config": [{"Subnet": "10.244.7.0/24", "IPRange": "10.244.7.0/25", "Gateway": "10.244.7.1",
+                                  "AuxiliaryAddresses": {"guest5": "10.244.7.5"}}]},
+             "Containers": {"19ac": {"IPv4Address": "10.244.7.3/24", "IPv6Address": ""}}}
+            """
+        return try #require(DockerPool(.v4, in: try JSONValue(parsing: text.utf8)))
+    }
+
+    private func address(_ hostPart: Int) throws -> AnyIPAddress { try AnyIPAddress(parsing: "10.244.7.\(hostPart)") }
+
+    @Test func `the gaps are the free addresses below a container's`() throws {
+        #expect(try pool().reservingGaps(below: address(2)) == [])
+        #expect(
+            try pool().reservingGaps(below: address(6)).joined(separator: " ")
+                == "--subnet 10.244.7.0/24 --ip-range 10.244.7.2/32 --gateway 10.244.7.2 "
+                + "--aux-address 10.244.7.4=10.244.7.4"
+        )
+    }
+
+    @Test(arguments: [(9, 9), (3, 6), (230, 6)])
+    func `a container that cannot have its address gets none that another had`(previous: Int, chosen: Int) throws {
+        let others = Set(try [2, 4, previous].map(address))
+        #expect(try pool().address(previous: address(previous), others: others) == address(chosen))
     }
 
     /// Only /etc/passwd exists, and /etc/../etc/passwd is another path to it.

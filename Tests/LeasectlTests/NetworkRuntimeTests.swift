@@ -50,7 +50,7 @@ import Testing
         #expect(try run("docker").status == 5)
         try set("failing", "")
         #expect(try run("docker").status == 0)
-        #expect(connections(in: read("changes")) == ["--ip 10.244.9.77 felt db", "--alias www felt web", "felt off"])
+        #expect(connections(in: read("changes")) == ["--alias www felt web", "--ip 10.244.9.77 felt db", "felt off"])
     }
 
     @Test(arguments: [

@@ -205,6 +205,20 @@ import Testing
         #expect(!read("calls").contains("network create"))
     }
 
+    @Test func `if Docker refuses to reserve the gaps, a container gets its address as a fixed one`() throws {
+        let pool = #""IPAM": {"Config": [{"Subnet": "10.244.7.0/24", "Gateway": "10.244.7.1"}]}, "Labels""#
+        try docker(
+            """
+            'inspect --format') echo 0123456789ab ip=10.244.9.3;;
+            'network create') case "$*" in *macvlan*) echo 'Error: no such driver'; exit 1;; esac;;
+            \(Self.previous.replacing(#""Labels""#, with: pool))
+            """)
+        let moved = try run([])
+        #expect(moved.status == 0, "\(moved)")
+        #expect(moved.errors.contains("web keeps its address as a fixed one"), "\(moved)")
+        #expect(read("calls").contains("network connect --ip 10.244.7.3 felt web\n"))
+    }
+
     @Test func `a container that ends again and again is stopped while its network changes`() throws {
         try docker(
             Self.previous

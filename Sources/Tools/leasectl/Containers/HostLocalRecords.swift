@@ -27,6 +27,12 @@ struct HostLocalRecords {
     /// host-local creates the folder only for the first container.
     func prepare() throws(SystemFailure) { try Files.makeDirectories(folder) }
 
+    /// Has host-local assign the first free address after this one next.
+    func resume(after address: IPv4Address) throws(SystemFailure) {
+        try prepare()
+        try Files.write(Array("\(address)".utf8), to: "\(folder)/last_reserved_ip.0", mode: 0o644)
+    }
+
     /// Leaves the containers' records alone.
     func reserve(for guests: GuestsInfo) throws(SystemFailure) {
         let addresses = guests.devices.compactMap(\.address) + guests.clients.map(\.address)

@@ -19,12 +19,22 @@ struct AttachedContainer: Equatable {
     var device: String?
     /// The container's fixed IPv6 address. Nil unless the address stays the same at every start.
     var ipv6Address: IPv6Address?
+    /// Docker: the IPv6 address of a running container, fixed or not.
+    var currentIPv6Address: IPv6Address?
     /// Whether Docker has started it with the network's ID, as some versions of Compose ask it to.
     var hasNetworkID = false
     /// Whether Docker would therefore connect it to no new network.
     var isBound = false
 
     var projectOption: [String] { project.map { ["--project", $0] } ?? [] }
+
+    /// The families in which it has an address that the runtime has chosen.
+    var dynamicFamilies: [IPFamily] {
+        var families: [IPFamily] = []
+        if address != nil, !isFixed { families.append(.v4) }
+        if currentIPv6Address != nil, ipv6Address == nil { families.append(.v6) }
+        return families
+    }
 
     /// Returns the address in the lease's subnet with the same host part as the container's. Nil if no container can
     /// have that address.
@@ -36,20 +46,25 @@ struct AttachedContainer: Equatable {
     }
 
     func ipv6Address(in lease: LeaseVariables) -> IPv6Address? {
-        guard let ipv6Address, let base = lease.ipv6Subnet?.base.v6 else { return nil }
-        return IPv6Address(bits: base.bits | ipv6Address.bits & UInt128(UInt64.max))
+        guard let address = ipv6Address ?? currentIPv6Address, let base = lease.ipv6Subnet?.base.v6 else { return nil }
+        return IPv6Address(bits: base.bits | address.bits & UInt128(UInt64.max))
+    }
+
+    func addresses(in lease: LeaseVariables) -> [AnyIPAddress] {
+        [address(in: lease).map(AnyIPAddress.v4), ipv6Address(in: lease).map(AnyIPAddress.v6)].compactMap(\.self)
     }
 }
 
 extension AttachedContainer {
     /// - Parameter words: aliases, and `ip=`, `ip6=`, `fixed=` or `mac=` with an address. Later addresses replace
-    ///   earlier ones.
+    ///   earlier ones of their family.
     init(name: String, words: [Substring]) {
         self.name = name
         for word in words {
             let parts = word.split(separator: "=", maxSplits: 1, omittingEmptySubsequences: false)
             switch (parts[0], parts.dropFirst().first) {
             case ("ip", let text?), ("fixed", let text?):
+                currentIPv6Address = (try? IPv6Address(parsing: text)) ?? currentIPv6Address
                 guard let found = try? IPv4Address(parsing: text) else { continue }
                 address = found
                 isFixed = parts[0] == "fixed"
@@ -87,6 +102,7 @@ struct UnconnectedContainers {
             let addresses = [
                 container.address.map { container.isFixed ? "fixed=\($0)" : "ip=\($0)" },
                 container.mac.map { "mac=\($0)" }, container.ipv6Address.map { "ip6=\($0)" },
+                container.currentIPv6Address.map { "ip=\($0)" },
             ]
             return ([container.name] + container.aliases + addresses.compactMap(\.self)).joined(separator: " ") + "\n"
         }

@@ -1,5 +1,6 @@
 internal import Addressing
 internal import ControlAPI
+internal import Dataplane
 internal import Diagnosis
 internal import Inspection
 internal import Netlink
@@ -17,6 +18,9 @@ struct DockerNetwork: ReplaceableNetwork {
     private static let optionPrefix = "com.docker.network.bridge."
 
     var bridge: String? { MadeNetwork.dockerBridge(of: name) }
+
+    /// The network that reserves the gaps of a `DockerPool`. --name takes no dot, so no other network has this name.
+    private var gapNetwork: String { "\(name).gaps" }
 
     var ipv6Advice: String {
         (usesNftables ? DockerIPv6.advice : "enable IPv6 for docker, and run this again") + " with --force"
@@ -36,20 +40,23 @@ struct DockerNetwork: ReplaceableNetwork {
         if usesNftables { options.append("gateway_mode_ipv4=nat-unprotected") }
         if usesNftables, !ipv6.isEmpty { options.append("gateway_mode_ipv6=nat-unprotected") }
         var command = ["docker", "network", "create"] + common + reserved + ipv6
+        // Each subnet gets a range. Otherwise, if a power cut leaves `gapNetwork`, dockerd may reject this one at boot.
+        if !reserved.contains("--ip-range") { command += ["--ip-range", "\(lease.subnet)"] }
+        if let ipv6Subnet, !ipv6.isEmpty { command += ["--ip-range", "\(ipv6Subnet.base)/112"] }
         command += ["--opt", "com.docker.network.driver.mtu=\(mtu)"]
         return command + options.flatMap { ["--opt", Self.optionPrefix + $0] }
     }
 
-    /// Docker keeps an address that is asked for, and its container cannot start while another one has it. So only fixed
-    /// addresses are asked for. The other containers then get the lowest free ones, in their previous order.
+    /// The range must reach the highest address that Docker had chosen, unless that lies in the guests' block.
+    func addressCount(for containers: [AttachedContainer]) -> Int {
+        let chosen = containers.filter { !$0.isFixed }.compactMap { $0.address(in: lease) }
+        let highest = chosen.filter { lease.subnet.guestBlock?.contains($0) != true }.max() ?? lease.subnet.base
+        return max(containers.count, Int(highest.bits - lease.subnet.base.bits) - 1)
+    }
+
+    /// Asks only for fixed addresses. `keepingAddresses` takes care of the others.
     func connecting(_ containers: [AttachedContainer]) -> [NetworkStep] {
-        let all = sorted(containers).filter { !$0.isBound }
-        func goesFirst(_ container: AttachedContainer) -> Bool {
-            // Docker assigns IPv6 addresses from ::2 on, so another container can take only a low one.
-            let hostPart = container.ipv6Address.map { UInt64(truncatingIfNeeded: $0.bits) } ?? .max
-            return container.isFixed || hostPart <= all.count + 1
-        }
-        return (all.filter(goesFirst) + all.filter { !goesFirst($0) }).map { container in
+        sorted(containers).filter { !$0.isBound }.map { container in
             let address = container.isFixed ? container.address(in: lease) : nil
             return connecting(container, options: address.map { ["--ip", "\($0)"] } ?? [])
         }
@@ -141,9 +148,9 @@ extension DockerNetwork {
             .filter { $0.count == 2 && modes.contains($0[0]) }.map { backlogEntry(for: $0[1]) }
     }
 
-    private func container(_ name: String) throws -> AttachedContainer {
+    func container(_ name: String) throws -> AttachedContainer {
         let rest =
-            #"{{with .IPAMConfig}} fixed={{or (index . "IPv4Address") ""}}"#
+            #" ip={{.GlobalIPv6Address}}{{with .IPAMConfig}} fixed={{or (index . "IPv4Address") ""}}"#
             + #" ip6={{or (index . "IPv6Address") ""}}{{end}}{{end}}"#
         var container = AttachedContainer(name: name, words: try words(of: name, rest: rest))
         // Docker does not know a MAC address that `restoreMAC` has set.
@@ -175,16 +182,52 @@ extension DockerNetwork {
 // MARK: Applying
 
 extension DockerNetwork {
+    func keepingAddresses(
+        of container: AttachedContainer, among all: [AttachedContainer], connect: ([String]) throws -> Void
+    ) throws {
+        let families = container.dynamicFamilies
+        guard !families.isEmpty, let bridge, let network = try description() else { return try connect([]) }
+        let others = Set(all.flatMap { $0.addresses(in: lease) })
+        var reservation: [String] = []
+        var request: [String] = []
+        for family in families {
+            let previous = container.addresses(in: lease).first { $0.family == family }
+            guard let pool = DockerPool(family, in: network),
+                let address = pool.address(previous: previous, others: others)
+            else { continue }
+            let gaps = pool.reservingGaps(below: address)
+            guard !gaps.isEmpty else { continue }
+            reservation += (family == .v6 ? ["--ipv6"] : []) + gaps
+            request += [family == .v6 ? "--ip6" : "--ip", "\(address)"]
+        }
+        guard !reservation.isEmpty else { return try connect([]) }
+        // Docker insists on an IPv4 subnet, and its own pools may be used up. This one is for documentation (RFC 5737).
+        if !request.contains("--ip") { reservation += ["--subnet", "192.0.2.0/24", "--ip-range", "192.0.2.0/30"] }
+        do {
+            // A macvlan network without containers changes nothing in the kernel.
+            let command = ["network", "create", "--driver", "macvlan", "--opt", "parent=\(bridge)"]
+            _ = try runtime.run(command + reservation + [gapNetwork])
+        } catch let error as ControlError {
+            Console.note("\(container.name) keeps its address as a fixed one: \(error.message)")
+            return try connect(request)
+        }
+        try connect([])
+        _ = try runtime.run(["network", "rm", gapNetwork])
+    }
+
+    func prepare() {
+        let names = (try? runtime.run(["network", "ls", "--format", "{{.Name}}"])) ?? ""
+        if names.split(separator: "\n").contains(gapNetwork[...]) {
+            _ = try? runtime.run(["network", "rm", gapNetwork])
+        }
+    }
+
     /// Docker leaves the bridge of a network that it could not create. If another leasectl has created the network
     /// meanwhile, the bridge is in use.
     func cleanUp() {
         guard let bridge, (try? description() == nil) == true else { return }
         guard var netlink = try? NetlinkSocket(), let link = try? netlink.link(named: bridge) else { return }
         _ = try? netlink.commit([.deleteLink(index: link.index, name: bridge)])
-    }
-
-    func hasKeptAddress(_ previous: AttachedContainer) -> Bool {
-        previous.address == nil || previous.isFixed || (try? container(previous.name))?.address == previous.address
     }
 
     func finish(reconnected: [AttachedContainer], options: GlobalOptions) -> [String] {

@@ -11,8 +11,8 @@ struct NetworkCommand: ParsableCommand {
         discussion: """
             Creates the network `felt` (Incus and LXD: `felt0`), whose containers all machines can reach. Does nothing \
             if the network is already correct. If the subnet has changed, it recreates the network and reconnects the \
-            containers. A fixed address keeps its host part, and any other address may change. Incus and LXD containers \
-            must then be restarted, and the command lists them.
+            containers, keeping the host part of each address. Incus and LXD containers must then be restarted, and \
+            the command lists them. Their host part may change unless they set ipv4.address.
 
             Docker cannot reconnect a container that was started with the network's ID, as many Compose services \
             are. The network then stays until the subnet changes, and the command prints how to replace it.
@@ -105,6 +105,10 @@ struct NetworkCommand: ParsableCommand {
         plan.notes.forEach(Console.note)
         if dryRun {
             plan.backlog.recreationNotes(for: options.shell).forEach(Console.note)
+            if runtime == .docker, plan.unconnected.contains(where: { !$0.dynamicFamilies.isEmpty }) {
+                Console.note(
+                    "while a container connects, a network \(name).gaps reserves the free addresses below its own")
+            }
             Console.print(plan.steps.map { $0.asShellText + "\n" }.joined())
             return nil
         }

@@ -98,7 +98,7 @@ struct NetworkPlan {
         result.state = .changed
         steps = change.steps
         unconnected = change.unconnected
-        keepsAddresses = keepsSubnet && !change.renumbers
+        keepsAddresses = keepsSubnet
     }
 }
 

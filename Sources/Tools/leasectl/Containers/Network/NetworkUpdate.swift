@@ -32,8 +32,9 @@ struct NetworkUpdate {
         defer { try? save() }
         // An interruption between removing the old network and creating the new one would leave containers without any.
         if steps.count > 1 { for number in [SIGINT, SIGTERM, SIGHUP] { signal(number, SIG_IGN) } }
+        network.prepare()
         do {
-            while !steps.isEmpty { try run(steps.removeFirst()) }
+            while !steps.isEmpty { try runNextStep() }
         } catch {
             network.cleanUp()
             throw error
@@ -51,6 +52,16 @@ struct NetworkUpdate {
     private func save() throws {
         try UnconnectedContainers(of: network, beside: options.database).replace(with: unconnected)
         try? backlog.save(beside: options.database)
+    }
+
+    private mutating func runNextStep() throws {
+        var step = steps.removeFirst()
+        guard let container = step.container else { return try run(step) }
+        try network.keepingAddresses(of: container, among: plan.unconnected) { options in
+            // The network and the container are the last two words.
+            step.arguments.insert(contentsOf: options, at: step.arguments.count - 2)
+            try run(step)
+        }
     }
 
     /// Runs one step. If a container cannot be connected, the others still are. A failure without a workaround shows

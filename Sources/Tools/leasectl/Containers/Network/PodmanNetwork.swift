@@ -57,7 +57,7 @@ struct PodmanNetwork: ReplaceableNetwork {
         return try names.map(container)
     }
 
-    private func container(_ container: String) throws -> AttachedContainer {
+    func container(_ container: String) throws -> AttachedContainer {
         let rest = " ip6={{.GlobalIPv6Address}}{{end}} --{{range .Config.CreateCommand}} {{.}}{{end}}"
         let all = try words(of: container, rest: rest)
         let shown = all.prefix { $0 != "--" }
@@ -115,7 +115,6 @@ struct PodmanNetwork: ReplaceableNetwork {
     {
         var change = replacing(with: containers, waiting: waiting)
         guard oldVersion != nil else { return change }
-        change.renumbers = true
         let fixed = containers.filter(\.isFixed).map(\.name).sorted().joined(separator: ", ")
         if !fixed.isEmpty, !existing.hasSubnet(of: lease) {
             change.advice = "recreate \(fixed): at the next start podman 3 asks for the old --ip, and fails"
@@ -124,6 +123,18 @@ struct PodmanNetwork: ReplaceableNetwork {
     }
 
     // MARK: Applying
+
+    /// podman 3 cannot be asked for an address, but its plugin can be told where to continue.
+    func keepingAddresses(
+        of container: AttachedContainer, among all: [AttachedContainer], connect: ([String]) throws -> Void
+    ) throws {
+        guard oldVersion != nil, let address = container.address(in: lease) else { return try connect([]) }
+        let records = HostLocalRecords(network: name)
+        try? records.resume(after: address.advanced(by: .max))
+        try connect([])
+        // A stopped container has not taken its fixed address, and no new container should.
+        try? records.resume(after: address)
+    }
 
     /// Reserves the guests' addresses. While feltd is stopped, the records stay as they are.
     func finish(reconnected: [AttachedContainer], options: GlobalOptions) -> [String] {

@@ -9,6 +9,10 @@ protocol ReplaceableNetwork: RuntimeNetwork {
     /// text in a label.
     var ipv6Conditions: String { get }
 
+    func container(_ name: String) throws -> AttachedContainer
+    /// How many addresses the network's range must offer to these containers.
+    func addressCount(for containers: [AttachedContainer]) -> Int
+
     /// The command that creates the network, without its name.
     /// - Parameters:
     ///   - common: the options for the IPv4 subnet and the label.
@@ -69,10 +73,16 @@ extension ReplaceableNetwork {
         return NetworkBacklog.Container(name: name, inspected: try? JSONValue(parsing: json.utf8).elements.first)
     }
 
+    func hasKeptAddress(_ previous: AttachedContainer) -> Bool {
+        previous.address == nil || (try? container(previous.name))?.address == previous.address
+    }
+
     // MARK: Planning
 
+    func addressCount(for containers: [AttachedContainer]) -> Int { containers.count }
+
     func creating(for containers: [AttachedContainer]) -> NetworkStep {
-        let reservation = reservation(forContainers: containers.count)
+        let reservation = reservation(forContainers: addressCount(for: containers))
         let reserved = reservation?.options(besides: containers.compactMap { $0.address(in: lease) }) ?? []
         let label = "\(ExistingNetwork.labelName)=\(label(sparingGuests: reservation != nil))"
         let common = ["--subnet", "\(lease.subnet)", "--gateway", "\(lease.gateway)", "--label", label]
@@ -105,7 +115,7 @@ extension ReplaceableNetwork {
         let command =
             [runtime.program, "network", "connect"] + container.aliases.flatMap { ["--alias", $0] } + options
         let operands = [name, container.name]
-        guard ipv6Subnet != nil, let address = container.ipv6Address(in: lease) else {
+        guard ipv6Subnet != nil, container.ipv6Address != nil, let address = container.ipv6Address(in: lease) else {
             return NetworkStep(arguments: command + operands, container: container)
         }
         return NetworkStep(

@@ -42,6 +42,12 @@ protocol RuntimeNetwork {
 
     // MARK: Applying
 
+    /// Removes what an interrupted run has left behind.
+    func prepare()
+    /// Calls `connect`, and sees to it that the runtime chooses the container's previous host parts meanwhile.
+    /// - Parameter connect: runs the container's step with further options.
+    func keepingAddresses(
+        of container: AttachedContainer, among all: [AttachedContainer], connect: ([String]) throws -> Void) throws
     /// Removes what a failed command has left behind.
     func cleanUp()
     /// Whether a container that was reconnected to the same subnet has its previous address.
@@ -55,6 +61,10 @@ extension RuntimeNetwork {
     var ipv6Obstacle: String? { nil }
     var ipv6Advice: String { "enable IPv6 for \(runtime.rawValue), and run this again with --force" }
     func sidecars(of containers: [NetworkBacklog.Container]) -> [NetworkBacklog.Container] { [] }
+    func prepare() {}
+    func keepingAddresses(
+        of container: AttachedContainer, among all: [AttachedContainer], connect: ([String]) throws -> Void
+    ) throws { try connect([]) }
     func cleanUp() {}
     func hasKeptAddress(_ previous: AttachedContainer) -> Bool { true }
 
@@ -151,8 +161,6 @@ struct NetworkChange {
     var unconnected: [AttachedContainer] = []
     /// The containers that keep their old settings until they are restarted.
     var toRestart: [String] = []
-    /// Whether the runtime chooses all addresses again, even in the same subnet.
-    var renumbers = false
     /// Instructions for the operator to follow after the steps.
     var advice: String?
 }

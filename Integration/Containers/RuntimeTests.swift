@@ -418,7 +418,7 @@ extension Integration {
             // The lab has no registry.
             try docker.mustRun(command.dropFirst(2).dropLast() + ["busybox", "sleep", "3600"])
             try await waitUntil("the other machine knows the name", lab.nodes[1].names()) { names in
-                names.contains { advice.contains(" as \($0.name).felt.internal,") }
+                names.contains { advice.contains(" as \($0.fullName),") }
             }
             #expect(try docker.fitNetwork().errors == "", "\(watcher.log)")
         }

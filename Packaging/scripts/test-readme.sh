@@ -18,7 +18,7 @@ mapfile -t lines < <(sed -n '/^## Connect two machines/,/^## /p' "$readme" | gre
 
 show_logs() { for machine in 1 2; do on $machine 'journalctl -u feltd -n 15'; done; }
 enter() { on "${machines[${1%%#*}]}" "${1#*# }"; } # line with its prompt
-is_greeted() { enter "${lines[-1]}" | grep -x "$greeting"; }
+is_greeted() { enter "${lines[-1]/.home./.shop1.}" | grep -x "$greeting"; }
 
 follow_readme() { # flags for the first command
     local line token

@@ -146,8 +146,10 @@ struct NetworkCommand: ParsableCommand {
             case .incus: "incus launch images:debian/12 web --network \(network)"
             case .lxd: "lxc launch ubuntu:24.04 web --network \(network)"
             }
-        let names = (try? options.connect().call(ControlMethods.status))?.names
-        let naming = names.map { " that all machines reach as web.\($0.suffix.shown)" } ?? " on this network"
+        let status = try? options.connect().call(ControlMethods.status)
+        let own = (try? options.connect().call(ControlMethods.members))?.first { $0.nodeID == status?.nodeID }
+        let domain = own?.dnsName ?? status?.names?.suffix
+        let naming = domain.map { " that all machines reach as web.\($0.shown)" } ?? " on this network"
         return "To start a container\(naming), run:\n  sudo \(command)"
     }
 

@@ -123,12 +123,25 @@ extension Integration {
             try await waitUntil("the names are stored") { fileExists(file) ? nil : "the file" }
             try lab.partition([shop], [hq])
             try await services.rebootClient()
-            try await waitUntil("db resolves", services.inClient(["getent", "hosts", "db.n2.felt.internal"]).output) {
-                $0.hasPrefix(db)
-            }
+            // The first answer must not be "no such name": a container would stay dead after it.
+            #expect(try services.firstAnswer(for: "db.n2") == [db])
             #expect(try services.reached("db.n2") == ["unreachable"])
-            #expect(try services.reached("till") == ["unknown"])
+            try await services.expect("till", reaches: "unknown")
 
+            // With an uplink, no client gets the old address, even if the new list is slow to arrive.
+            try lab.heal()
+            var moved = ""
+            try await services.rebootClient {
+                hq.withdrawNames()
+                moved = try hq.publish("db", host: 3)
+                try hq.namespace.run("tc", "qdisc", "add", "dev", "eth0", "root", "netem", "delay", "300ms")
+            }
+            #expect(try services.firstAnswer(for: "db.n2") == [moved])
+            try hq.namespace.run("tc", "qdisc", "del", "dev", "eth0", "root")
+            unlink("\(hq.runFolder)/names.d/script3")
+            try hq.publish("db")
+
+            try lab.partition([shop], [hq])
             try await services.rebootClient { try Command.mustRun(["truncate", "--size=-1", file]) }
             try await services.expect("db.n2", reaches: "unknown")
             try lab.heal()

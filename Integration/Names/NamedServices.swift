@@ -45,7 +45,27 @@ final class NamedServices {
         return Set(run.lines).sorted()
     }
 
-    func inClient(_ command: [String]) throws -> Command {
+    /// Asks Felt's server as soon as it listens, and waits as long as the C library does.
+    /// - Returns: the address, or "unknown".
+    func firstAnswer(for name: String) throws -> [String] {
+        let script = #"""
+            import socket, sys, time
+            query = b"".join(bytes([len(label)]) + label.encode() for label in sys.argv[1].split("."))
+            client = socket.socket(socket.AF_INET, socket.SOCK_DGRAM)
+            client.settimeout(5)
+            for _ in range(200):
+                try:
+                    client.connect(("127.0.0.1", 8453))
+                    client.send(b"\0\1\1\0\0\1" + bytes(6) + query + b"\0\0\1\0\1")
+                    answer = client.recv(512)
+                    sys.exit(print(socket.inet_ntoa(answer[-4:]) if answer[7] else "unknown"))
+                except ConnectionError:
+                    time.sleep(0.05)
+            """#
+        return try client.namespace.attempt(["python3", "-c", script, "\(name).felt.internal"]).lines
+    }
+
+    private func inClient(_ command: [String]) throws -> Command {
         let script = #"mount --bind "$0" /etc/resolv.conf && exec "$@""#
         return try client.pods[0].namespace.attempt(["sh", "-c", script, resolvConf] + command)
     }
@@ -67,8 +87,8 @@ final class NamedServices {
         try nameServer.stop(SIGKILL)
         try client.namespace.shell("nft flush ruleset; rm -r \(client.runFolder)")
         try whileOff()
-        nameServer = try client.serveNames()
         try await client.bringUp()
+        nameServer = try client.serveNames()
     }
 }
 

@@ -12,6 +12,7 @@ private struct WatchedNames {
     private(set) var directory = NameDirectory(own: id(99))
     private var machines: [NodeID: NameDirectory.Machine] = [:]
     private var names = MachineNames()
+    private var awaited: Set<NodeID> = []
     private var now = Instant.zero
 
     static let replica = "db # felt.shared=true"
@@ -60,7 +61,14 @@ private struct WatchedNames {
     mutating func wait(_ seconds: Double) {
         now = now + .seconds(seconds)
         guard seconds == 0 || directory.nextDeadline.map({ $0 <= now }) == true else { return }
-        _ = directory.update(machines, names: names, at: now)
+        _ = directory.update(machines, names: names, awaited: awaited.subtracting(machines.keys), at: now)
+    }
+
+    /// Each machine's list is awaited until it is given again.
+    mutating func boot() throws {
+        awaited = Set(machines.keys)
+        machines = [:]
+        try restart()
     }
 
     mutating func restart() throws {
@@ -201,6 +209,35 @@ private struct WatchedNames {
         names.run("", on: 2)
         names.run("db", on: 1)
         #expect(names["db"] == [1])
+    }
+
+    @Test func `after a boot, the list that arrives first does not get the name`() throws {
+        var names = WatchedNames.contested()
+        try names.boot()
+        names.run("db", on: 2)
+        #expect(names["db"] == [])
+        #expect(names["db.m2"] == [2])
+        names.run("", on: 1)
+        #expect(names["db"] == [])
+        names.run("", on: 2)
+        names.run("db", on: 1)
+        #expect(names["db"] == [1])
+    }
+
+    @Test func `a list from before the boot stands in only for a machine that is silent, or sends none`() {
+        let lists = WatchedNames.contested().directory.snapshot.lists
+        let archived = ArchivedLists(lists, beside: [], at: .zero)
+        func due(after seconds: Int, beside held: [SignedDocument] = []) -> [NodeID] {
+            let due = archived.due(beside: held, at: .zero + .seconds(seconds)) { $0 == WatchedNames.id(1) }
+            return due.map(\.stamp.id.author).sorted()
+        }
+        #expect(due(after: 2) == [])
+        #expect(due(after: 3) == [WatchedNames.id(2)])
+        #expect(due(after: 15) == [1, 2].map(WatchedNames.id))
+        #expect(due(after: 15, beside: lists) == [])
+        #expect(archived.awaited(beside: [], at: .zero + .seconds(19)).count == 2)
+        #expect(archived.awaited(beside: [], at: .zero + .seconds(20)) == [])
+        #expect(ArchivedLists(lists, beside: lists, at: .zero).deadlines == [])
     }
 
     @Test func `a move works at once, even if the news arrives in the wrong order`() {

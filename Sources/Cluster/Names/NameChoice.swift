@@ -37,6 +37,9 @@ package struct NameChoice: Equatable, Sendable {
         self.contest = contest
     }
 
+    /// The machines that the choice remembers.
+    var machines: Set<NodeID> { trusted.union(contest?.rivals ?? []) }
+
     /// The machines whose addresses are in the answer.
     var answer: Set<NodeID> {
         contest != nil && holders.areAmbiguous ? [] : holders.machines.intersection(trusted)

@@ -84,6 +84,7 @@ package struct NameDirectory: Sendable {
     package private(set) var choices: [ScopedName: NameChoice]
     /// Nil before the first update.
     private var machineNames: MachineNames?
+    private var awaited: Set<NodeID> = []
     /// See `MachineNames.owners`.
     private var machineLabels: [NameLabel: Set<NodeID>] = [:]
 
@@ -94,7 +95,9 @@ package struct NameDirectory: Sendable {
     }
 
     /// When `update` must be called even without a change.
-    package var nextDeadline: Instant? { choices.values.lazy.compactMap(\.contest?.holdEnd).min() }
+    package var nextDeadline: Instant? {
+        awaited.isEmpty ? choices.values.lazy.compactMap(\.contest?.holdEnd).min() : nil
+    }
 
     /// The lists of the other machines, and the choices.
     package var snapshot: NameSnapshot {
@@ -123,13 +126,18 @@ package struct NameDirectory: Sendable {
     }
 
     /// Replaces the machines. Only the names of changed machines are decided again.
+    /// - Parameter awaited: the machines whose lists are yet to come. The choices that involve them stay as they are.
     /// - Returns: the machines whose `hosts` may differ now.
-    package mutating func update(_ machines: [NodeID: Machine], names: MachineNames = MachineNames(), at now: Instant)
+    package mutating func update(
+        _ machines: [NodeID: Machine], names: MachineNames = MachineNames(), awaited: Set<NodeID> = [], at now: Instant
+    )
         -> Set<NodeID>
     {
         let former = listings
         var changed: Set<NodeID> = []
         var affected = Set(choices.lazy.filter { $0.value.contest?.holdEnd.map { $0 <= now } == true }.map(\.key.label))
+        if awaited != self.awaited { affected.formUnion(choices.keys.map(\.label)) }
+        self.awaited = awaited
         if names != machineNames {
             let owners = names.owners
             if owners != machineLabels || machineNames == nil {
@@ -236,7 +244,10 @@ package struct NameDirectory: Sendable {
             let best = all.map(\.standing).min()
             var chosen = all.filter { $0.standing == best }
             let mayBeAmbiguous = all.contains { $0.node != all[0].node } && !all.allSatisfy(\.isReplica)
-            if mayBeAmbiguous || choices[name] != nil {
+            if let choice = choices[name], !awaited.isDisjoint(with: choice.machines) {
+                // After an ambiguity, the missing list may show that it goes on.
+                chosen.removeAll { choice.contest != nil || !choice.trusted.contains($0.node) }
+            } else if mayBeAmbiguous || choices[name] != nil {
                 var choice = choices[name] ?? NameChoice(trusted: Set(earlier[name, default: []].map(\.node)))
                 let holders = NameChoice.Holders(
                     machines: Set(chosen.map(\.node)), areReplicas: chosen.allSatisfy(\.isReplica),

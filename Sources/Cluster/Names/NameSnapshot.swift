@@ -70,7 +70,7 @@ package struct NameSnapshot: Equatable, Sendable {
             var value = ByteWriter()
             value.text(name)
             let rivals = choice.contest?.rivals ?? []
-            for node in choice.trusted.union(rivals).sorted() {
+            for node in choice.machines.sorted() {
                 let trusted = choice.trusted.contains(node) ? Self.trustedFlag : 0
                 let rival = rivals.contains(node) ? Self.rivalFlag : 0
                 value.nodeID(node)

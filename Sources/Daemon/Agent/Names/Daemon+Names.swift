@@ -9,20 +9,25 @@ extension Daemon {
         case .restore:
             context.names.start(
                 own: nodeID, log: log,
-                restore: { [weak self] lists in
-                    // One at a time: each signature takes a moment, and probes must be answered in between.
-                    for list in lists { await self?.feedGossip(.document(list)) }
-                    await self?.restoredNames(hasLists: !lists.isEmpty)
+                restore: { [weak self] lists, archived in
+                    await self?.add(lists, then: .restored(hasLists: !lists.isEmpty, archived: archived))
                 },
                 publish: { [weak self] in await self?.publishNames() },
                 readdress: { [weak self] in await self?.followNamedAddresses() })
         case .update(let situation): context.names.update(situation)
+        case .add(let lists): Task { await add(lists, then: .changed) }
         case nil: break
         }
     }
 
-    private func restoredNames(hasLists: Bool) {
-        feedNames(.restored(hasLists: hasLists))
+    /// One at a time: each signature takes a moment, and probes must be answered in between.
+    private nonisolated func add(_ lists: [SignedDocument], then input: NamePlanner.Input) async {
+        for list in lists { await feedGossip(.document(list)) }
+        await resumeNames(with: input)
+    }
+
+    private func resumeNames(with input: NamePlanner.Input) {
+        feedNames(input)
         arm()
     }
 

@@ -19,6 +19,8 @@ struct NameKeeper {
         var machines: [NodeID: NameDirectory.Machine]
         var machineNames: MachineNames
         var disputes = DisputedNames()
+        /// See `ArchivedLists.awaited`.
+        var awaited: Set<NodeID> = []
         var rules = Rules.unmanaged
         /// The containers that the rules name on this machine.
         var openedNames: Set<String> = []
@@ -66,8 +68,8 @@ struct NameKeeper {
         directory = NameDirectory(own: own, choices: store.readChoices() ?? archive.saved.choices)
     }
 
-    /// The newer lists come first.
-    var savedLists: [SignedDocument] { store.readLists() + archive.saved.lists }
+    var savedLists: [SignedDocument] { store.readLists() }
+    var archivedLists: [SignedDocument] { archive.saved.lists }
 
     /// Sleeps until a file changes, something is due, or the descriptor becomes readable.
     func sleep(orUntil wakeup: Int32) {
@@ -97,7 +99,8 @@ struct NameKeeper {
             isRead = mayDiffer
             refusals.read(answeredBy: directory, at: now)
             let choices = directory.choices
-            let changed = directory.update(situation.machines, names: situation.machineNames, at: now)
+            let changed = directory.update(
+                situation.machines, names: situation.machineNames, awaited: situation.awaited, at: now)
             if !changed.isEmpty || directory.choices != choices {
                 status.revision = .random(in: .min ... .max)
                 archive.noteChange(at: now)
@@ -107,6 +110,11 @@ struct NameKeeper {
                 machineDNSNames = situation.machineNames.uniqueNames(suffix: status.suffix, isTaken: directory.isTaken)
             }
             try store.write(directory, changed: changed, machines: machineHosts)
+            if situation.awaited.isEmpty {
+                unlink(files.loading)
+            } else {
+                try NameFiles.replace(files.loading, with: [])
+            }
         } catch {
             problems = ["names cannot be written in \(Files.parent(of: files.hosts)): \(error); trying again"]
         }

@@ -12,8 +12,8 @@ struct NamePlanner: Sendable {
     enum Input {
         /// The routes are in place, or will not be soon. Until then names would delay them.
         case start
-        /// Gossip has the saved lists again.
-        case restored(hasLists: Bool)
+        /// Gossip has the lists of the run directory again. `archived`: those from before the boot.
+        case restored(hasLists: Bool, archived: [SignedDocument])
         /// Lists, owners, the roster or the guests have changed.
         case changed
         /// The records or the liveness of these peers have changed.
@@ -25,6 +25,8 @@ struct NamePlanner: Sendable {
         /// Read the saved lists, pass them to gossip, and then give `restored`.
         case restore
         case update(NameKeeper.Situation)
+        /// Pass these lists to gossip, and then give `changed`.
+        case add([SignedDocument])
     }
 
     private enum Phase { case new, restoring, running }
@@ -53,8 +55,10 @@ struct NamePlanner: Sendable {
         }
     }
 
-    private(set) var nextDeadline: Instant?
+    var nextDeadline: Instant? { deadlines.min() }
 
+    private var deadlines: [Instant] = []
+    private var archived = ArchivedLists()
     private var phase = Phase.new
     private var facts: [NodeID: Facts] = [:]
     /// The time until which a peer that has not been heard since the start counts as live if it was live before.
@@ -72,9 +76,10 @@ struct NamePlanner: Sendable {
             guard phase == .new, gossip.ledger != nil else { return nil }
             phase = .restoring
             return .restore
-        case .restored(let hasLists):
+        case .restored(let hasLists, let lists):
             phase = .running
-            if hasLists, now < graceEnd { nextDeadline = graceEnd }
+            archived = ArchivedLists(lists, beside: gossip.documents(of: .names), at: now)
+            deadlines = archived.deadlines + (hasLists || !lists.isEmpty ? [graceEnd] : [])
         case .changed: break
         case .peersChanged(let nodes):
             var hasChanged = false
@@ -84,7 +89,12 @@ struct NamePlanner: Sendable {
                 facts[node] = new
             }
             guard hasChanged else { return nil }
-        case .tick: nextDeadline = nil
+        case .tick:
+            deadlines.removeAll { $0 <= now }
+            let due = archived.due(beside: gossip.documents(of: .names), at: now) {
+                gossip.isLive($0) && !gossip.isInDoubt($0)
+            }
+            if !due.isEmpty { return .add(due) }
         }
         guard phase == .running, let ledger = gossip.ledger else { return nil }
         func isLive(_ node: NodeID) -> Bool {
@@ -100,6 +110,7 @@ struct NamePlanner: Sendable {
                 guests: routing.guestPlan(gossip)?.nameEntries(routing.devices) ?? [],
                 machines: Self.machines(gossip, ledger, pool, isLive),
                 machineNames: Self.machineNames(gossip, ledger, without: disputes, isLive), disputes: disputes,
+                awaited: archived.awaited(beside: gossip.documents(of: .names), at: now),
                 rules: named.map { $0.isEmpty ? .forMachine : .forContainers } ?? .unmanaged, openedNames: named ?? []))
     }
 

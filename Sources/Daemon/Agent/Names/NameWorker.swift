@@ -73,11 +73,12 @@ final class NameWorker: Sendable {
 
     /// Starts the thread. With --no-names, only withdraws the names of an earlier instance.
     /// - Parameters:
-    ///   - restore: receives the saved lists. No file is changed before the first `update`, which must include them.
+    ///   - restore: receives the lists of the run directory, and those of the archive. No file is changed before the
+    ///     first `update`, which must include the former.
     ///   - publish: called when `ownList` has changed.
     ///   - readdress: called when `namedAddresses` has changed.
     func start(
-        own: NodeID, log: Logger, restore: @escaping @Sendable ([SignedDocument]) async -> Void,
+        own: NodeID, log: Logger, restore: @escaping @Sendable ([SignedDocument], [SignedDocument]) async -> Void,
         publish: @escaping @Sendable () async -> Void, readdress: @escaping @Sendable () async -> Void = {}
     ) {
         // A script may write there as soon as feltd is ready. The thread reports a failure.
@@ -89,7 +90,7 @@ final class NameWorker: Sendable {
             }
             var keeper = NameKeeper(
                 state.withLock { $0.status }, files: files, stateDirectory: stateDirectory, own: own, log: log)
-            Task { [lists = keeper.savedLists] in await restore(lists) }
+            Task { [lists = keeper.savedLists, archived = keeper.archivedLists] in await restore(lists, archived) }
             while runRound(&keeper, publish, readdress) { usleep(Self.pauseMicroseconds) }
         }
     }

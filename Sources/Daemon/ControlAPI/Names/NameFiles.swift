@@ -24,6 +24,8 @@ package struct NameFiles: Sendable {
     package let lists: String
     /// The machines to which ambiguous names have led.
     package let choices: String
+    /// Exists while feltd waits for lists after a boot. The relay then holds queries for unknown names.
+    package let loading: String
     /// A pipe through which the relay tells feltd the names that it had no address for, one in each line.
     private let refusals: String
     /// `SUFFIX PORT`, once queries are diverted.
@@ -47,6 +49,7 @@ package struct NameFiles: Sendable {
         hosts = runDirectory + "/hosts"
         lists = runDirectory + "/name-lists"
         choices = runDirectory + "/name-choices"
+        loading = runDirectory + "/names-loading"
         refusals = runDirectory + "/name-refusals"
         server = runDirectory + "/name-server"
     }

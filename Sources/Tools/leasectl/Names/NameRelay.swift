@@ -101,6 +101,7 @@ private final class Relay {
     private let listeners: [RelaySocket]
     /// See `NameFiles.openRefusals`.
     private let refusals: Descriptor?
+    private let files: NameFiles
     private var connections: [Connection] = []
     private var veths: VethWatch
     private var queries = OpenQueries<RelaySocket.Client>()
@@ -112,6 +113,7 @@ private final class Relay {
             return [try RelaySocket.listening(type, .v4, port: port), ipv6].compactMap(\.self)
         }
         self.serverPort = serverPort
+        self.files = files
         refusals = files.openRefusals()
         veths = try VethWatch()
         listeners = try listen(SOCK_STREAM)
@@ -143,6 +145,7 @@ private final class Relay {
     }
 
     private func passQueries(from socket: RelaySocket) {
+        if Files.exists(files.loading) { queries.containerStarts(at: .now) }
         for _ in 0..<Self.batch {
             guard let (bytes, client) = socket.receiveFromClient() else { return }
             if let query = DNSMessage(bytes) { server.send(queries.add(query, from: client, at: .now).bytes) }

@@ -1,0 +1,49 @@
+package import Gossip
+package import LeaseLedger
+
+/// Decides when the lists from before a boot come into use.
+///
+/// Their addresses may belong to other containers by now. So they only stand in for machines that do not answer, and a
+/// machine that does gets the time to send its current list.
+package struct ArchivedLists: Sendable {
+    /// The relay holds a query for a little longer than this.
+    private static let silenceTime = Duration.milliseconds(2_500)
+    /// A machine that has sent no list by then may have lost it. It replaces the old one as soon as it sees that.
+    private static let transferTime = Duration.seconds(15)
+    /// Gossip has taken the lists by then, or refused them.
+    private static let endTime = Duration.seconds(20)
+
+    private var lists: [SignedDocument] = []
+    private var start = Instant.zero
+
+    package init() {}
+
+    /// - Parameter held: the lists that gossip has.
+    package init(_ lists: [SignedDocument], beside held: [SignedDocument], at now: Instant) {
+        self.lists = lists
+        start = now
+        self.lists = missing(from: held, at: now)
+    }
+
+    package var deadlines: [Instant] {
+        lists.isEmpty ? [] : [Self.silenceTime, Self.transferTime, Self.endTime].map { start + $0 }
+    }
+
+    /// The machines whose list is yet to come, from them or from the archive.
+    package func awaited(beside held: [SignedDocument], at now: Instant) -> Set<NodeID> {
+        Set(missing(from: held, at: now).map(\.stamp.id.author))
+    }
+
+    /// The lists to use now.
+    package func due(beside held: [SignedDocument], at now: Instant, isHeard: (NodeID) -> Bool) -> [SignedDocument] {
+        missing(from: held, at: now).filter {
+            start + (isHeard($0.stamp.id.author) ? Self.transferTime : Self.silenceTime) <= now
+        }
+    }
+
+    private func missing(from held: [SignedDocument], at now: Instant) -> [SignedDocument] {
+        guard !lists.isEmpty, now < start + Self.endTime else { return [] }
+        let authors = Set(held.map(\.stamp.id.author))
+        return lists.filter { !authors.contains($0.stamp.id.author) }
+    }
+}

@@ -43,6 +43,10 @@ extension Integration {
             try await services.expectListed("db", on: "n3")
             #expect(try services.reached("db") == ["unknown"])
 
+            try await services.rebootClient(after: SIGTERM)
+            try await services.expect("db.n3", reaches: "n3")
+            try await services.expect("db", reaches: "unknown")
+
             stranger.withdrawNames()
             try first.publish("db")
             try await services.expect("db", reaches: "n2")
@@ -128,20 +132,6 @@ extension Integration {
             #expect(try services.reached("db.n2") == ["unreachable"])
             try await services.expect("till", reaches: "unknown")
 
-            // With an uplink, no client gets the old address, even if the new list is slow to arrive.
-            try lab.heal()
-            var moved = ""
-            try await services.rebootClient {
-                hq.withdrawNames()
-                moved = try hq.publish("db", host: 3)
-                try hq.namespace.run("tc", "qdisc", "add", "dev", "eth0", "root", "netem", "delay", "300ms")
-            }
-            #expect(try services.firstAnswer(for: "db.n2") == [moved])
-            try hq.namespace.run("tc", "qdisc", "del", "dev", "eth0", "root")
-            unlink("\(hq.runFolder)/names.d/script3")
-            try hq.publish("db")
-
-            try lab.partition([shop], [hq])
             try await services.rebootClient { try Command.mustRun(["truncate", "--size=-1", file]) }
             try await services.expect("db.n2", reaches: "unknown")
             try lab.heal()
@@ -153,6 +143,21 @@ extension Integration {
 /// Waiting costs nothing on the test kernel.
 @Suite(.serialized, .timeLimit(.minutes(60)), LabScope(), .needs(.wireGuard))
 struct NameTimerTests {
+    @Test func `after a boot with a slow uplink, no client gets an old address`() async throws {
+        let services = try await NamedServices(in: Lab.cluster(nodes: 2))
+        let hq = services.lab.nodes[1]
+        try hq.publish("db")
+        try await services.expect("db.n2", reaches: "n2")
+        var moved = ""
+        try await services.rebootClient(after: SIGTERM) {
+            #expect(fileExists("\(services.client.stateFolder)/names"))
+            hq.withdrawNames()
+            moved = try hq.publish("db", host: 3)
+            try hq.namespace.run("tc", "qdisc", "add", "dev", "eth0", "root", "netem", "delay", "300ms")
+        }
+        #expect(try services.firstAnswer(for: "db.n2") == [moved])
+    }
+
     @Test func `after ten minutes a name passes on, the warning ends, and the disk stays idle`() async throws {
         let services = try await NamedServices(in: Lab.cluster(nodes: 2))
         let (client, other) = (services.client, services.lab.nodes[1])

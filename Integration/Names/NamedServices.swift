@@ -81,9 +81,9 @@ final class NamedServices {
         }
     }
 
-    /// Cuts the power of the client's machine, as far as Felt is concerned, and boots it.
-    func rebootClient(whileOff: () throws -> Void = {}) async throws {
-        try client.stop(SIGKILL)
+    /// Turns the client's machine off, as far as Felt is concerned, and boots it. SIGKILL is a power cut.
+    func rebootClient(after signal: Int32 = SIGKILL, whileOff: () throws -> Void = {}) async throws {
+        try client.stop(signal)
         try nameServer.stop(SIGKILL)
         try client.namespace.shell("nft flush ruleset; rm -r \(client.runFolder)")
         try whileOff()

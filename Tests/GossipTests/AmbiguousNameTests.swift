@@ -12,6 +12,7 @@ private struct WatchedNames {
     private(set) var directory = NameDirectory(own: id(99))
     private var machines: [NodeID: NameDirectory.Machine] = [:]
     private var names = MachineNames()
+    private var slow: Set<Int> = []
     private var awaited: Set<NodeID> = []
     private var now = Instant.zero
 
@@ -31,6 +32,7 @@ private struct WatchedNames {
             Array(repeating: 0, count: SignedRecord.signatureLength)
         }
         machines[id.author] = .init(list: document, name: name ?? "m\(number)", subnets: subnets, isLive: true)
+        machines[id.author]?.isSlow = slow.contains(number)
         machines[id.author]?.groups = groups.compactMap { NameLabel($0) }
         wait(0)
     }
@@ -42,6 +44,8 @@ private struct WatchedNames {
         }
         wait(0)
     }
+
+    mutating func slowDown(_ number: Int) { slow.insert(number) }
 
     mutating func forget(_ number: Int) {
         machines[Self.id(number)] = nil
@@ -254,6 +258,28 @@ private struct WatchedNames {
         #expect(names["db"] == [3])
     }
 
+    @Test(arguments: [(8, [2]), (12, [])])
+    func `the news of a move may be ten seconds late on a slow link`(delay: Double, answer: [Int]) {
+        var names = WatchedNames()
+        names.slowDown(1)
+        names.run("db", on: 1)
+        names.run("db", on: 2)
+        names.wait(delay)
+        names.run("", on: 1)
+        #expect(names["db"] == answer)
+    }
+
+    @Test func `containers that only counted as replicas until an upgrade do not hand the name over`() {
+        var names = WatchedNames()
+        for number in [1, 2] { names.run("db", on: number, isFormerRelease: true) }
+        names.run("db", on: 1)
+        names.wait(60)
+        names.run("", on: 1)
+        #expect(names["db"] == [])
+        names.run(WatchedNames.replica, on: 1)
+        #expect(names["db"] == [1, 2])
+    }
+
     @Test func `a failover works as soon as the failure is known`() {
         var names = WatchedNames()
         names.run("db", on: 1)
@@ -321,6 +347,7 @@ private struct WatchedNames {
         names.wait(60)
         names.run("db", on: 2, groups: ["live", "north"])
         #expect(names["db.live"] == [])
+        #expect(names.refusal(of: "db.live")?.contains("leave only one of the machines in the group") == true)
         names.wait(60)
         names.run("", on: 1, groups: ["live", "north"])
         #expect(names["db.live"] == [])

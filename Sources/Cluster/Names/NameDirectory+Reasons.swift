@@ -13,13 +13,15 @@ extension NameDirectory {
     package func refusal(of name: ScopedName, suffix: String) -> String? {
         guard let choice = choices[name], choice.answer.isEmpty, !choice.holders.machines.isEmpty else { return nil }
         let machines = choice.holders.machines.union(choice.contest?.rivals ?? [])
-        let exact = Set(machines.compactMap { listings[$0]?.label }).filter { $0 != name.scope && !isDisputed($0) }
+        let labels = Set(machines.compactMap { listings[$0]?.label }).filter { $0 != name.scope }
+        let exact = labels.filter { !isDisputed($0) }
             .map { "\(name.label).\($0).\(suffix)" }.sorted()
         let more = exact.count > Self.maxAlternatives ? " or \(exact.count - Self.maxAlternatives) more" : ""
-        let advice =
-            exact.isEmpty
-            ? "give the machines different names"
-            : "use " + exact.prefix(Self.maxAlternatives).joined(separator: " or ") + more
+        var advice = "use " + exact.prefix(Self.maxAlternatives).joined(separator: " or ") + more
+        if exact.isEmpty { advice = labels.isEmpty ? "give the machines different names" : "use NAME.MACHINE" }
+        if machines.contains(where: { listings[$0]?.machine.groups.contains { $0 == name.scope } == true }) {
+            advice += ", or leave only one of the machines in the group"
+        }
         guard choice.holders.areAmbiguous else {
             return "\(name).\(suffix) has no answer, because it was ambiguous less than ten minutes ago, and the "
                 + "container that clients mean may only be restarting; \(advice)"

@@ -19,6 +19,8 @@ package struct NameDirectory: Sendable {
         package var isLive: Bool
         /// Whether it is silent, and has not said that it stops.
         package var isInDoubt = false
+        /// Whether the link to it is so slow that a lost packet delays its news by seconds.
+        package var isSlow = false
         /// Its groups, without those that have a machine's name.
         package var groups: [NameLabel] = []
 
@@ -38,6 +40,8 @@ package struct NameDirectory: Sendable {
         package let label: NameLabel?
         /// How many valid names its list has. The cluster's limit may leave fewer `entries`.
         fileprivate let published: Int
+        /// See `NameList.marksReplicas`.
+        fileprivate let marksReplicas: Bool
         /// When the machine last fell silent, or was heard again.
         fileprivate let turnedAt: Instant?
         package fileprivate(set) var entries: [NameList.Entry] = []
@@ -77,6 +81,8 @@ package struct NameDirectory: Sendable {
     private static let listLag = Duration.seconds(1)
     /// The time in which a machine that has failed becomes suspect, and a machine that has returned sends its list.
     private static let contactLag = Duration.seconds(5)
+    /// Both times for a machine that `isSlow`.
+    private static let slowLag = Duration.seconds(10)
 
     private let own: NodeID
     package private(set) var listings: [NodeID: Listing] = [:]
@@ -152,10 +158,11 @@ package struct NameDirectory: Sendable {
             changed.insert(node)
         }
         for (node, machine) in machines where listings[node] == nil {
-            let published = NameList(encoded: machine.list.body, in: machine.subnets).entries.count
+            let list = NameList(encoded: machine.list.body, in: machine.subnets)
             let hasTurned = machine.isHeard != former[node]?.machine.isHeard ?? true
             listings[node] = Listing(
-                machine: machine, label: NameLabel(machine: machine.name), published: published,
+                machine: machine, label: NameLabel(machine: machine.name), published: list.entries.count,
+                marksReplicas: list.marksReplicas,
                 turnedAt: hasTurned ? now : former[node]?.turnedAt)
         }
         let share = share
@@ -248,7 +255,8 @@ package struct NameDirectory: Sendable {
                 // After an ambiguity, the missing list may show that it goes on.
                 chosen.removeAll { choice.contest != nil || !choice.trusted.contains($0.node) }
             } else if mayBeAmbiguous || choices[name] != nil {
-                var choice = choices[name] ?? NameChoice(trusted: Set(earlier[name, default: []].map(\.node)))
+                var choice =
+                    choices[name] ?? NameChoice(trusted: Self.trusted(earlier[name] ?? [], in: former, now: all))
                 let holders = NameChoice.Holders(
                     machines: Set(chosen.map(\.node)), areReplicas: chosen.allSatisfy(\.isReplica),
                     areDown: best == .down)
@@ -267,6 +275,18 @@ package struct NameDirectory: Sendable {
         let changed = answers.filter { listings[$0.key]?.answers != $0.value }
         for (node, new) in changed { listings[node]?.answers = new }
         return Set(changed.keys)
+    }
+
+    /// The machines to which a name has led, when it first may be ambiguous. None if they had only counted as replicas
+    /// until an upgrade showed that they are not.
+    private static func trusted(_ earlier: [Candidate], in former: [NodeID: Listing], now current: [Candidate]) -> Set<
+        NodeID
+    > {
+        let machines = Set(earlier.map(\.node))
+        let wasMistaken = current.contains {
+            !$0.isReplica && machines.contains($0.node) && former[$0.node]?.marksReplicas == false
+        }
+        return wasMistaken && machines.count > 1 ? [] : machines
     }
 
     private func candidates(for labels: Set<NameLabel>, in listings: [NodeID: Listing]) -> [ScopedName: [Candidate]] {
@@ -304,10 +324,10 @@ package struct NameDirectory: Sendable {
         }
         guard let began else { return true }
         let turnedAt = listing.turnedAt
-        guard listing.machine.isHeard else {
-            return began + (listing.machine.isInDoubt ? Self.contactLag : Self.listLag) <= turnedAt ?? began
-        }
-        let hasJustReturned = turnedAt.map { now < $0 + Self.contactLag } == true
-        return began + (hasJustReturned ? Self.contactLag : Self.listLag) <= now
+        let machine = listing.machine
+        let hasJustReturned = machine.isHeard && turnedAt.map { now < $0 + Self.contactLag } == true
+        let lag = machine.isSlow ? Self.slowLag : machine.isInDoubt || hasJustReturned ? Self.contactLag : Self.listLag
+        let lostAt = machine.isHeard ? now : turnedAt ?? began
+        return began + lag <= lostAt
     }
 }

@@ -44,6 +44,17 @@ import Testing
         #expect(try cluster.view().machine("primary") == cluster.id(2))
     }
 
+    @Test func `a newcomer that hides a group in DNS gets a note`() throws {
+        let request = MachineRequest(node: "primary", groups: ["live", "primary"], dryRun: nil)
+        try cluster.run { try AccessOperations(view: $0).setGroups(request) }
+        try cluster.join("live.example.org", with: cluster.invite())
+        cluster.readings.names = NamesStatus(suffix: "felt.internal", port: 8453)
+        let view = try cluster.view()
+        let notes = view.gossip.ledger?.table.all.compactMap { view.dnsNote(on: $0.record) }
+        #expect(notes?.count == 1)
+        #expect(notes?.first?.contains("NAME.live.felt.internal leads to its containers") == true)
+    }
+
     @Test(arguments: ["live", "live.example.org"])
     func `no machine takes a group's names by renaming itself`(name: String) throws {
         let request = MachineRequest(node: "primary", groups: ["live"], dryRun: nil)

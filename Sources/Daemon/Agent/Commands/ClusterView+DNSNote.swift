@@ -7,11 +7,22 @@ internal import Names
 /// Explains why a machine's DNS name differs from its name in lists. In a managed cluster, lists show the name that a
 /// machine gives itself, but DNS uses its name in the roster.
 extension ClusterView {
+    /// A machine that has a group's name takes the group's names in DNS.
+    private func hiddenGroupNote(on record: NodeRecord) -> String? {
+        guard let suffix = readings.names?.suffix, let group = NameLabel(machine: record.name)?.description,
+            gossip.ledger?.table.policy?.groups.contains(where: { $0.key != record.nodeID && $0.value.contains(group) })
+                == true
+        else { return nil }
+        return
+            "\(label(of: record.nodeID)) has the name of the group \(group), so NAME.\(group).\(suffix) leads to its "
+            + "containers, not to the group's. If that is not intended, rename it with `sudo feltd up --name NAME`."
+    }
+
     /// See `MemberInfo.dnsNote`.
     func dnsNote(on record: NodeRecord) -> String? {
         guard let suffix = readings.names?.suffix, let roster, let listed = roster.machines[record.nodeID]?.name,
             NameLabel(machine: listed) != NameLabel(machine: record.name)
-        else { return nil }
+        else { return hiddenGroupNote(on: record) }
         if let table = gossip.ledger?.table, case let disputes = DisputedNames(table),
             NameLabel(machine: listed).map(disputes.labels.contains) == true
         {

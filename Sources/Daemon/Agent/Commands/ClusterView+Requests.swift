@@ -96,7 +96,10 @@ extension ClusterView {
         let shared = groups.filter { !namesakes(ofGroup: $0).isEmpty }.map {
             "a machine is called \($0) too; in rules, \(disambiguation($0))"
         }
-        return shared + groups.filter { !roster.groupsInRules.contains($0) }.map { "no rule names the group \($0)" }
+        return shared
+            + groups.filter { !roster.groupsInRules.contains($0) }.map {
+                "no rule names the group \($0), so it serves only as NAME.\($0) in DNS"
+            }
     }
 
     private func notes(onLosingRelay relay: NodeID) -> [String] {

@@ -29,13 +29,20 @@ struct NameArchive {
     mutating func saveIfDue(_ directory: NameDirectory, log: Logger, at now: Instant) {
         guard schedule.takeTurn(at: now, differs: { directory.snapshot.encoded != saved.encoded }) else { return }
         saved = directory.snapshot
-        Threads.start { [path, saved] in
-            do {
-                try Files.write(saved.encoded, to: path)
-            } catch {
-                log.warning(
-                    "names will not survive a boot, because \(path) cannot be written: \(error)", id: "names-skipped")
-            }
+        Threads.start { [self] in write(saved, log: log) }
+    }
+
+    /// Writes at once, unless the file has these contents.
+    func saveNow(_ snapshot: NameSnapshot, log: Logger) {
+        if snapshot.encoded != saved.encoded { write(snapshot, log: log) }
+    }
+
+    private func write(_ snapshot: NameSnapshot, log: Logger) {
+        do {
+            try Files.write(snapshot.encoded, to: path)
+        } catch {
+            log.warning(
+                "names will not survive a boot, because \(path) cannot be written: \(error)", id: "names-skipped")
         }
     }
 }

@@ -55,6 +55,8 @@ struct NamePlanner: Sendable {
         }
     }
 
+    private static let slowRoundTrip = Duration.milliseconds(200)
+
     var nextDeadline: Instant? { deadlines.min() }
 
     private var deadlines: [Instant] = []
@@ -156,6 +158,7 @@ struct NamePlanner: Sendable {
                 list: list, name: name(of: record), subnets: record.subnets(beside: counts ? subnet : nil, in: pool),
                 isLive: isLive(node))
             machines[node]?.isInDoubt = gossip.isInDoubt(node)
+            machines[node]?.isSlow = gossip.members[node]?.roundTripTime ?? .zero >= slowRoundTrip
             machines[node]?.groups = groups[node, default: []].compactMap(scope)
         }
         return machines

@@ -103,6 +103,17 @@ final class NameWorker: Sendable {
         if isNew { clinux_eventfd_signal(wakeup.number) }
     }
 
+    /// Call this at a clean stop, which may be a shutdown. Otherwise the boot could forget an ambiguity.
+    func archive(log: Logger) async {
+        // While lists are awaited, the archive has more than the directory.
+        guard let directory = state.withLock({ $0.situation?.awaited.isEmpty == true ? $0.directory : nil }) else {
+            return
+        }
+        await Threads.run { [stateDirectory] in
+            NameArchive(stateDirectory: stateDirectory, at: .zero).saveNow(directory.snapshot, log: log)
+        }
+    }
+
     func stop() {
         state.withLock { $0.isStopped = true }
         clinux_eventfd_signal(wakeup.number)

@@ -212,6 +212,7 @@ actor Daemon {
         await storingPaths?.value
         await handOverKeepalives()
         await storeKeyFileDigest()
+        await context.names.archive(log: log)
         finish(.stopped)
     }
 

@@ -434,7 +434,7 @@ extension Problem {
         fix: .byHand("use NAME.MACHINE; rename one container; label replicas with `felt.shared=true`"), hasCheck: false)
     package static let namesDisputed = Problem(
         "names-disputed", .report(60, .warning),
-        "calls itself by another machine's listed name, so that name has no answer",
+        "gives no answer for the names that machines have taken from each other",
         fix: .byHand("run `leasectl node accept-names` on the admin, or restore the names"), hasCheck: false)
     package static let namesLabelShared = Problem(
         "names-label-shared", .doctor(.harmless), "knows two machines whose names are equal up to the first dot",

@@ -148,7 +148,7 @@ extension GlobalOptions {
             refusal + "Admin: \(admin.shown)\(recovered). Roster version: \(version)\n", text(machines),
             text(waitingIn: info), info.invitations.isEmpty ? "" : text(invitations),
             rules.isEmpty ? "No rule allows any traffic between machines.\n" : rules.joined(),
-            info.unusedGroups.map { "warning: no rule names these groups: \($0.joined(separator: ", "))\n" } ?? "",
+            info.unusedGroups.map { "note: no rule names these groups: \($0.joined(separator: ", "))\n" } ?? "",
         ].filter { !$0.isEmpty }.joined(separator: "\n")
     }
 }

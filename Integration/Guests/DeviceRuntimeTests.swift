@@ -152,7 +152,7 @@ extension Integration {
             }
             let widened = try docker.fitNetwork(["--print"]).output
             #expect(widened.contains("guest56=10.244.7.56"))
-            #expect(!widened.contains("--ip-range"))
+            #expect(widened.contains("--ip-range 10.244.7.0/26"))
         }
     }
 }

@@ -11,7 +11,7 @@ extension Integration {
                 + ["seal", "invite", "user-data", "approve", "playbook"].map { "many \($0)" } + imageLabels
                 + kubernetesLabels)
         private static let kubernetesLabels = [
-            "install", "token", "delete flannel", "delete file", "remove", "forget",
+            "install", "token", "renew", "return", "delete flannel", "delete file", "remove", "forget",
         ].map { "kubernetes \($0)" }
         private static let imageLabels = [
             "install", "create", "join", "use", "setting", "upgrade", "firewalld", "uninstall",

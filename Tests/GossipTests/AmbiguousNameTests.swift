@@ -12,7 +12,7 @@ private struct WatchedNames {
     private(set) var directory = NameDirectory(own: id(99))
     private var machines: [NodeID: NameDirectory.Machine] = [:]
     private var names = MachineNames()
-    private var slow: Set<Int> = []
+    var delay = NewsDelay()
     private var awaited: Set<NodeID> = []
     private var now = Instant.zero
 
@@ -32,20 +32,19 @@ private struct WatchedNames {
             Array(repeating: 0, count: SignedRecord.signatureLength)
         }
         machines[id.author] = .init(list: document, name: name ?? "m\(number)", subnets: subnets, isLive: true)
-        machines[id.author]?.isSlow = slow.contains(number)
+        machines[id.author]?.delay = delay
         machines[id.author]?.groups = groups.compactMap { NameLabel($0) }
         wait(0)
     }
 
-    mutating func set(_ numbers: Int..., to state: State) {
+    mutating func set(_ numbers: Int..., to state: State, lastHeard secondsAgo: Double? = nil) {
         for number in numbers {
             machines[Self.id(number)]?.isLive = [.up, .suspect].contains(state)
+            machines[Self.id(number)]?.lastHeard = secondsAgo.map { now + .seconds(-$0) }
             machines[Self.id(number)]?.isInDoubt = [.suspect, .down].contains(state)
         }
         wait(0)
     }
-
-    mutating func slowDown(_ number: Int) { slow.insert(number) }
 
     mutating func forget(_ number: Int) {
         machines[Self.id(number)] = nil
@@ -258,14 +257,33 @@ private struct WatchedNames {
         #expect(names["db"] == [3])
     }
 
-    @Test(arguments: [(8, [2]), (12, [])])
-    func `the news of a move may be ten seconds late on a slow link`(delay: Double, answer: [Int]) {
+    @Test(arguments: [
+        (NewsDelay(), 1), (NewsDelay(roundTrip: .milliseconds(700)), 10), (NewsDelay(isMetered: true), 90),
+        (NewsDelay(isHereMetered: true), 90),
+    ])
+    func `the news of a move may be as late as the link makes it`(delay: NewsDelay, limit: Double) {
+        for (overlap, answer) in [(limit * 0.9, [2]), (limit * 1.1, [])] {
+            var names = WatchedNames()
+            names.delay = delay
+            names.run("db", on: 1)
+            names.run("db", on: 2)
+            names.wait(overlap)
+            names.run("", on: 1)
+            #expect(names["db"] == answer)
+        }
+    }
+
+    @Test(arguments: [(false, 12, 14, [2]), (false, 12, 8, []), (true, 300, 400, [2]), (true, 500, 600, [])])
+    func `a crash is a failover unless the machine has run beside the other`(
+        isMetered: Bool, noticedAfter: Double, lastHeard: Double, answer: [Int]
+    ) {
         var names = WatchedNames()
-        names.slowDown(1)
+        names.delay = NewsDelay(isMetered: isMetered)
         names.run("db", on: 1)
+        names.wait(600)
         names.run("db", on: 2)
-        names.wait(delay)
-        names.run("", on: 1)
+        names.wait(noticedAfter)
+        names.set(1, to: .down, lastHeard: lastHeard)
         #expect(names["db"] == answer)
     }
 

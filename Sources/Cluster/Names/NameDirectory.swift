@@ -19,8 +19,9 @@ package struct NameDirectory: Sendable {
         package var isLive: Bool
         /// Whether it is silent, and has not said that it stops.
         package var isInDoubt = false
-        /// Whether the link to it is so slow that a lost packet delays its news by seconds.
-        package var isSlow = false
+        /// When its last datagram arrived. Nil unless it is in doubt.
+        package var lastHeard: Instant?
+        package var delay = NewsDelay()
         /// Its groups, without those that have a machine's name.
         package var groups: [NameLabel] = []
 
@@ -76,13 +77,6 @@ package struct NameDirectory: Sendable {
     /// not reach Felt.
     package static let maxAddresses = 16
     package static let maxIPv6Addresses = 10
-
-    /// How much later than another machine's list a list may arrive.
-    private static let listLag = Duration.seconds(1)
-    /// The time in which a machine that has failed becomes suspect, and a machine that has returned sends its list.
-    private static let contactLag = Duration.seconds(5)
-    /// Both times for a machine that `isSlow`.
-    private static let slowLag = Duration.seconds(10)
 
     private let own: NodeID
     package private(set) var listings: [NodeID: Listing] = [:]
@@ -323,11 +317,16 @@ package struct NameDirectory: Sendable {
             return false
         }
         guard let began else { return true }
-        let turnedAt = listing.turnedAt
         let machine = listing.machine
-        let hasJustReturned = machine.isHeard && turnedAt.map { now < $0 + Self.contactLag } == true
-        let lag = machine.isSlow ? Self.slowLag : machine.isInDoubt || hasJustReturned ? Self.contactLag : Self.listLag
-        let lostAt = machine.isHeard ? now : turnedAt ?? began
-        return began + lag <= lostAt
+        let delay = machine.delay
+        guard !machine.isHeard else {
+            let hasJustReturned = listing.turnedAt.map { now < $0 + NewsDelay.afterReturn } == true
+            return began + max(delay.list, hasJustReturned ? NewsDelay.afterReturn : .zero) <= now
+        }
+        // The overlap was real if the machine still ran after this time.
+        let certain = began + delay.list
+        let turnedAt = listing.turnedAt ?? began
+        guard machine.isInDoubt else { return certain <= turnedAt }
+        return certain + delay.failure <= turnedAt || certain <= machine.lastHeard ?? began
     }
 }

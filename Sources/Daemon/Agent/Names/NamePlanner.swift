@@ -55,8 +55,6 @@ struct NamePlanner: Sendable {
         }
     }
 
-    private static let slowRoundTrip = Duration.milliseconds(200)
-
     var nextDeadline: Instant? { deadlines.min() }
 
     private var deadlines: [Instant] = []
@@ -158,7 +156,10 @@ struct NamePlanner: Sendable {
                 list: list, name: name(of: record), subnets: record.subnets(beside: counts ? subnet : nil, in: pool),
                 isLive: isLive(node))
             machines[node]?.isInDoubt = gossip.isInDoubt(node)
-            machines[node]?.isSlow = gossip.members[node]?.roundTripTime ?? .zero >= slowRoundTrip
+            machines[node]?.lastHeard = gossip.isInDoubt(node) ? gossip.members[node]?.lastHeard : nil
+            machines[node]?.delay = NewsDelay(
+                roundTrip: gossip.members[node]?.roundTripTime, isMetered: record.isMetered,
+                isHereMetered: ledger.own.isMetered)
             machines[node]?.groups = groups[node, default: []].compactMap(scope)
         }
         return machines

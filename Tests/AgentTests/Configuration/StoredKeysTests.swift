@@ -55,6 +55,9 @@ import Testing
         #expect(file.isUsed(after: KeyRingFile.noFile, hasHadPeer: false, tokenCluster: nil))
         #expect(!file.isUsed(after: KeyRingFile.noFile, hasHadPeer: true, tokenCluster: nil))
         #expect(!file.isUsed(after: same, hasHadPeer: false, tokenCluster: nil))
+        #expect(file.isUsed(after: same, in: 8, hasHadPeer: false, tokenCluster: nil))
+        #expect(!file.isUsed(after: same, in: 7, hasHadPeer: false, tokenCluster: nil))
+        #expect(!file.isUsed(after: same, in: 8, hasHadPeer: true, tokenCluster: nil))
         #expect(file.isUsed(after: nil, hasHadPeer: false, tokenCluster: 7))
         #expect(!file.isUsed(after: nil, hasHadPeer: false, tokenCluster: 8))
     }

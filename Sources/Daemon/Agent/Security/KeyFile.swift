@@ -17,11 +17,15 @@ package struct KeyFile: Sendable {
         /// Whether a machine takes these keys. A key file only admits a machine, so a member keeps the keys that it has.
         /// - Parameters:
         ///   - digest: that of the file at the last start. Nil if the machine has no keys.
+        ///   - ownCluster: the machine's cluster. The digest does not show that only the comment has changed.
         ///   - tokenCluster: the cluster of the token in --join, which must not learn another cluster's keys.
-        func isUsed(after digest: [UInt8]?, hasHadPeer: Bool, tokenCluster: UInt64?) -> Bool {
+        func isUsed(after digest: [UInt8]?, in ownCluster: UInt64? = nil, hasHadPeer: Bool, tokenCluster: UInt64?)
+            -> Bool
+        {
             if let tokenCluster, tokenCluster != cluster { return false }
             guard let digest else { return true }
-            return !hasHadPeer && digest != KeyRingFile.digest(of: keys)
+            let namesAnother = clusterID != nil && ownCluster != nil && clusterID != ownCluster
+            return !hasHadPeer && (namesAnother || digest != KeyRingFile.digest(of: keys))
         }
     }
 

@@ -384,7 +384,8 @@ extension Launcher {
         var clusterID = known ?? token?.clusterID
         if let file = session.keyFile,
             file.isUsed(
-                after: state == nil ? nil : digest, hasHadPeer: session.hasHadPeer, tokenCluster: token?.clusterID)
+                after: state == nil ? nil : digest, in: known, hasHadPeer: session.hasHadPeer,
+                tokenCluster: token?.clusterID)
         {
             state = KeyRingState(file.keys)
             if clusterID == nil || !session.hasHadPeer { clusterID = file.cluster }

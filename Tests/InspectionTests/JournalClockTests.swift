@@ -38,6 +38,13 @@ import Testing
         #expect(!EventSelection(sinceSeconds: 500).includes(event))
     }
 
+    @Test func `a guest keeps its events' ages, although its boot clock does not start again`() {
+        let events = clock.events([
+            entry("earlier", at: 500, time: Self.now - 100), entry("present", at: 590, time: nil),
+        ])
+        #expect(events.map(\.ageSeconds) == [100, 10])
+    }
+
     @Test func `an event without a time is at least as old as the next one`() throws {
         let events = clock.events([entry("first", at: 1, time: nil), entry("second", at: 1, time: Self.now - 5_000)])
         let event = try #require(events.first)

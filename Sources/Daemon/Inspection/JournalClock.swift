@@ -27,7 +27,9 @@ package struct JournalClock {
     package func events(_ written: [JournalEntry], unwritten: [JournalEvent] = []) -> [EventInfo] {
         let entries = written.map { ($0.event, $0.bootID) } + unwritten.map { ($0, bootID) }
         var bootTimes = [bootID: unixTime - bootSeconds]
-        var minAge = bootSeconds
+        // A guest's boot clock is its host's, so only its own first event shows how long ago it has booted at least.
+        let uptime = bootSeconds - Double(entries.first { $0.1 == bootID }?.0.bootSeconds ?? 0)
+        var minAge = uptime
         var events: [EventInfo] = []
         for (stored, boot) in entries.reversed() {
             var event = EventInfo(journal: stored.json, kind: stored.kind)
@@ -37,10 +39,10 @@ package struct JournalClock {
             if boot == bootID {
                 event.ageSeconds = bootSeconds - seconds
             } else if let time = event.unixTime, time >= Self.minUnixTime,
-                unixTime - time > bootSeconds - Self.tolerance
+                unixTime - time > uptime - Self.tolerance
             {
                 event.ageSeconds = unixTime - time
-                minAge = max(bootSeconds, unixTime - time)
+                minAge = max(uptime, unixTime - time)
             } else {
                 event.minAgeSeconds = minAge
             }

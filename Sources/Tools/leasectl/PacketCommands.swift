@@ -202,7 +202,9 @@ struct Ping: ParsableCommand {
             if number > 0 { sleep(1) }
             var result = EchoProbe.run(to: probed, limit: limit)
             if !result.ok { lost += 1 }
-            if lost == count, isGateway(address, of: lease) { result.message += machineState(of: lease, limit: limit) }
+            if lost == count, isGateway(address, of: lease) {
+                result.message += machineState(of: lease, isAtGateway: probed == address, limit: limit)
+            }
             // The path may have changed since the last packet.
             result.path = (try? options.connect().call(ControlMethods.get, LeaseSelection(lease.subnet)))?.path
             result.access = access
@@ -244,13 +246,12 @@ struct Ping: ParsableCommand {
     }
 
     /// Pings the machine outside the overlay, and returns the end of a sentence.
-    private func machineState(of lease: LeaseInfo, limit: Double) -> String {
+    private func machineState(of lease: LeaseInfo, isAtGateway: Bool, limit: Double) -> String {
         guard let machine = try? options.machine(of: lease) else { return "" }
-        let lacksBridge = lease.lacksDevice && lease.path?.isProven == true && lease.leaseClass != .used
-        let reason =
-            lacksBridge
-            ? "with host-gw it has no address in the overlay until a container runs there"
-            : "`leasectl doctor` says why"
+        let lacksBridge = isAtGateway && lease.path?.isProven == true && lease.leaseClass != .used
+        let absence =
+            lease.lacksDevice ? "with host-gw it has no address in the overlay" : "it does not have this address"
+        let reason = lacksBridge ? "\(absence) until a container runs there" : "`leasectl doctor` says why"
         return EchoProbe.run(to: machine, limit: limit).ok
             ? "; its machine answers at \(machine): \(reason)" : ", nor from its machine at \(machine)"
     }

@@ -124,6 +124,9 @@ struct Newcomer {
         if staysAway(last.status) { return problem(last) }
         return switch last.state {
         case .interrupted, .exited: problem(last)
+        case _ where last.status?.unknownKeys != nil:
+            "\(problem(last)) A member ignores its key file, so if it has missed a rotation, run "
+                + "`echo TOKEN | feltd up --join -`"
         case .refused: "\(problem(last)) feltd keeps asking, and joins once it is approved"
         default: "\(problem(last)) feltd keeps trying; `leasectl doctor` finds the cause"
         }

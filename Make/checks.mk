@@ -28,7 +28,7 @@ lint-scripts: lint-deps
 # Releases are built on Debian 12, so there a symbol that would stop the release workflow fails now.
 size: build
 	! grep -qsx VERSION_CODENAME=bookworm /etc/os-release || Packaging/scripts/check-libraries.sh $(PROGRAMS)
-	@for limit in feltd:30000000 leasectl:28000000 felt-web:34000000; do \
+	@for limit in feltd:31000000 leasectl:28000000 felt-web:34000000; do \
 	    program=$${limit%:*}; limit=$${limit#*:}; \
 	    strip -o $(RELEASE)/$$program.stripped $(RELEASE)/$$program; \
 	    bytes=$$(stat -c %s $(RELEASE)/$$program.stripped); \

@@ -18,7 +18,7 @@ extension Integration {
             #expect(dry.output == "would: " + added.output)
             #expect(added.errors == "leasectl: 10.244.2.224/27 is for guests now\n")
             try await hq.expectNames("printer")
-            #expect(try hq.leasectl.must("names").lines.last == "printer 10.244.2.224 n2 alive device -")
+            #expect(try hq.leasectl.must("names").lines.last == "printer 10.244.2.224 n2 alive device - yes")
             try await hq.pods[0].namespace.expectAnswer(lan.answer, from: "10.244.2.224")
             for node in lab.nodes {
                 #expect(try node.leasectl.must("ping", "printer").output.hasPrefix("printer, a device of n2,"))

@@ -38,7 +38,7 @@ struct NameOperations: Sendable {
                     node: listing.machine.name, nodeID: node.identifier, liveness: liveness,
                     guest: entry.guest.map { NameInfo.Guest(rawValue: $0.rawValue) },
                     hasSubdomains: entry.hasSubdomains && listing.label != nil)
-                info.shared = entry.isShared ? true : nil
+                info.shared = entry.isShared || entry.guest != nil ? true : nil
                 info.groupNames = groups.isEmpty ? nil : groups.map { "\(entry.label).\($0).\(suffix)" }
                 for name in listing.scopes.map({ ScopedName(entry.label, in: $0) }) {
                     guard let reason = directory.reason(against: node, for: name, suffix: suffix) else { continue }

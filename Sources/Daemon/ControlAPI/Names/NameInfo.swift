@@ -23,7 +23,7 @@ package struct NameInfo: Codable, Hashable, Sendable {
     package var guest: Guest?
     /// True if every name below `fullName` has this address too, and nil otherwise.
     package var subdomains: Bool?
-    /// True if the container is a replica, and nil otherwise.
+    /// True for a replica or a guest, which may share the name with other machines, and nil otherwise.
     package var shared: Bool?
     /// Such as db.shops.felt.internal, for each group of its machine. Nil without groups.
     package var groupNames: [String]?

@@ -27,6 +27,7 @@ import Testing
         (["device", "remove"], ["printer"]), (["device", "resume"], ["printer"]),
         (["client", "list"], []), (["client", "add"], ["laptop"]), (["client", "remove"], ["laptop"]),
         (["client", "resume"], ["laptop"]), (["alert"], []), (["key", "export"], []),
+        (["node", "accept-names"], ["alpha"]),
     ]
 
     private static func run(_ arguments: [String]) throws -> LeasectlRun {
@@ -64,7 +65,7 @@ import Testing
     private static let waiting: Set = [
         "reserve", "release", "revoke", "move", "leave", "node replace", "node forget", "key add", "key use",
         "key remove", "access enable", "access recover", "invite create", "invite cancel", "node remove",
-        "node approve", "node groups", "allow", "access recovery-line", "access apply",
+        "node approve", "node groups", "allow", "access recovery-line", "access apply", "node accept-names",
     ]
 
     @Test(arguments: commands.indices)

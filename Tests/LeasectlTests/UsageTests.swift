@@ -94,7 +94,8 @@ import Testing
     {
         let command = Self.commands[index]
         let surplus = command.words + command.arguments + Array(repeating: "surplus", count: 3)
-        Self.isUsageError(try Self.run(surplus), surplus)
+        let takesAnyNumber = command.words == ["node", "accept-names"]
+        if !takesAnyNumber { Self.isUsageError(try Self.run(surplus), surplus) }
         // These arguments have a default.
         let optional = [["release"], ["move"], ["bundle"], ["export"], ["names", "list"], ["access", "recover"]]
         guard !command.arguments.isEmpty, !optional.contains(command.words) else { return }

@@ -22,7 +22,6 @@ enum Seeds {
         let messages: [GossipMessage] = [
             .ping(sequence: 1, target: FuzzRecords.record(of: 0).nodeID, tableHash: 1),
             .acknowledgement(sequence: 1, tableHash: 2),
-            .pathResponse(number: 5, signature: Array(repeating: 3, count: 64)),
             .indirectPing(sequence: 1, target: record.nodeID, endpoint: record.endpoint),
             .negativeAcknowledgement(sequence: 1),
             .liveness(

@@ -89,7 +89,8 @@ extension Integration {
             #expect(flags.first == common.split(separator: " ").map { "--\($0)" })
             #expect(flags.allSatisfy { $0.count <= 10 })
             let expected =
-                Setting.allCases.map(\.flag) + ["--version"] + (words[0] == "up" ? ["--dry-run", "--unset"] : [])
+                Setting.documented.map(\.setting.flag) + ["--version"]
+                + (words[0] == "up" ? ["--dry-run", "--unset"] : [])
             #expect(flags.joined().map(String.init).sorted() == expected.sorted())
         }
 
@@ -100,7 +101,7 @@ extension Integration {
         }
 
         @Test func `each option of a program and each key of the configuration file is on its page`() throws {
-            let keys = Setting.allCases.filter { $0 != .config }.map(\.flag)
+            let keys = Setting.documented.map(\.setting).filter { $0 != .config }.map(\.flag)
             for (index, known) in Self.pages.enumerated() {
                 let isFile = known.section == "5"
                 let options = try ProgramHelp(of: known.program).allOptions.subtracting([

@@ -15,7 +15,7 @@ extension Integration {
         @Test func `every setting is listed with its help`() throws {
             let rows = try DocumentationPage(topic: "reference/settings").rows(under: "All settings")
             let listed = rows.map { "\($0[0]) \($0.last ?? "")".replacing("&lt;", with: "<") }
-            let expected = Setting.table.map { "`\($0.setting.flag)` \($0.help)" }
+            let expected = Setting.documented.map { "`\($0.setting.flag)` \($0.help)" }
             #expect(difference("settings", expected: expected, observed: listed) == nil)
         }
 
@@ -38,7 +38,7 @@ extension Integration {
         @Test func `the image's Compose file passes every setting on`() throws {
             let file = "\(DocumentationPage.packageFolder)/Packaging/image/compose.yaml"
             let listed = try Command.mustRun(["grep", "-oE", "FELTD_[A-Z0-9_]+", file]).lines
-            let expected = Setting.allCases.map(\.environmentName)
+            let expected = Setting.documented.map(\.setting.environmentName)
             #expect(difference("variables", expected: expected, observed: listed) == nil)
         }
 

@@ -9,7 +9,7 @@ import Testing
     private func report(_ member: MemberInfo, problems: [Problem] = [], to faults: [PathSummary.Entry] = [])
         -> MachineReport
     {
-        var report = MachineReport(member, canReport: true)
+        var report = MachineReport(member)
         report.answered = true
         report.ownProblems = problems + (faults.isEmpty ? [] : [.noPath])
         report.paths = PathSummary(faults)
@@ -77,16 +77,18 @@ import Testing
 
     @Test func `a machine without an answer is never shown as free of problems`() {
         for liveness in [Liveness.alive, .suspect, .unreachable, .left] {
-            for canReport in [true, false] {
-                var members = cluster.members
-                members[1].liveness = liveness
-                let silent = MachineReport(members[1], canReport: canReport)
-                let row = fleet(members, [silent]).rows[1]
-                #expect(row.problemWords.hasPrefix("unknown"), "\(row)")
-                #expect(row.health != .working)
-                #expect(silent.isOverdue == (canReport && liveness.isLive == true))
-            }
+            var members = cluster.members
+            members[1].liveness = liveness
+            let silent = MachineReport(members[1])
+            let row = fleet(members, [silent]).rows[1]
+            #expect(row.problemWords.hasPrefix("unknown"), "\(row)")
+            #expect(row.health != .working)
+            #expect(silent.isOverdue == (liveness.isLive == true))
         }
+    }
+
+    @Test func `a report has the key that 0.5.1's clients require`() throws {
+        #expect(try JSONValue(encoding: MachineReport(cluster.members[1]))["canReport"] == .bool(true))
     }
 
     @Test func `a missing path shows on both machines before anybody is asked`() {

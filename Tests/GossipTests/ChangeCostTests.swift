@@ -9,7 +9,6 @@ import Testing
 @Suite struct ChangeCostTests {
     private let peers = (1...40).map { (number: UInt64) -> NodeRecord in
         var record = NodeRecord.ofTest(number)
-        record.provesPaths = true
         record.relaysPackets = true
         return record
     }

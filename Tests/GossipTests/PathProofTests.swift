@@ -12,10 +12,9 @@ import Testing
         return (0..<64).map { _ in UInt8(truncatingIfNeeded: random.next()) }
     }
 
-    private static func record(_ number: UInt64, provesPaths: Bool = true) -> NodeRecord {
+    private static func record(_ number: UInt64) -> NodeRecord {
         var record = NodeRecord.ofTest(number)
-        record.provesPaths = provesPaths
-        record.relaysPackets = provesPaths
+        record.relaysPackets = true
         return record
     }
 
@@ -36,11 +35,9 @@ import Testing
 
     enum Flaw: CaseIterable { case none, otherSource, otherNumber, otherMember, otherSignature, late }
 
-    @Test(arguments: Flaw.allCases, [true, false])
-    func `only a member that was asked at an endpoint, and signs from there, is reached there`(
-        flaw: Flaw, provesPaths: Bool
-    ) throws {
-        let (peer, other) = (Self.record(1, provesPaths: provesPaths), Self.record(2))
+    @Test(arguments: Flaw.allCases)
+    func `only a member that was asked at an endpoint, and signs from there, is reached there`(flaw: Flaw) throws {
+        let other = Self.record(2)
         var node = try node(knowing: peer, other)
         for _ in 0..<10 { node.hear([], by: peer, from: router) }
         let asked = node.takeSent(to: router)
@@ -53,11 +50,6 @@ import Testing
             proof.signature = Self.sign(
                 proof.signedBytes(prover: peer.nodeID, challenger: challenger.nodeID, sentTo: router))
             answers.append(.pathProof(proof))
-        }
-        for case .pathChallenge(let number, _) in asked {
-            let bytes = PathProof.responseBytes(
-                number: number &+ offset, endpoint: flaw == .otherSignature ? elsewhere : router)
-            answers.append(.pathResponse(number: number &+ offset, signature: Self.sign(bytes)))
         }
         if flaw == .late { node.run(for: .seconds(10)) }
         node.hear(answers, by: flaw == .otherMember ? other : peer, from: flaw == .otherSource ? elsewhere : router)

@@ -133,7 +133,6 @@ import Testing
         var record = NodeRecord.ofTest(1)
         record.endpoint.address = try AnyIPAddress(parsing: "10.1.0.10")
         record.isBehindNAT = true
-        record.provesPaths = true
         var surroundings = Surroundings()
         surroundings.addresses = [LocalAddress(try AnyIPAddress(parsing: "203.0.113.9"), prefixLength: 24)]
         var peer = PathTableRow(record)
@@ -149,7 +148,7 @@ import Testing
 
     enum Difference: CaseIterable {
         case none, proven, seed, source, onLink, meshVPN, sameRange, privateUplink, serverBehindNAT
-        case peerWithoutNAT, olderPeer
+        case peerWithoutNAT
     }
 
     @Test(arguments: Difference.allCases)
@@ -157,7 +156,6 @@ import Testing
         var record = NodeRecord.ofTest(1)
         record.endpoint.address = try AnyIPAddress(parsing: "100.64.1.1")
         record.isBehindNAT = difference != .peerWithoutNAT
-        record.provesPaths = difference != .olderPeer
         let endpoint = record.endpoint
         let peer = PathTableRow(record, stored: difference == .proven ? endpoint : nil)
         var findings = PathTableRow.Findings()

@@ -41,8 +41,6 @@ import Testing
         return [
             .ping(sequence: 1, target: nodeID, tableHash: random.next()),
             .acknowledgement(sequence: 2, tableHash: random.next()),
-            .pathChallenge(number: random.next(), endpoint: endpoint),
-            .pathResponse(number: 5, signature: Array(repeating: 3, count: 64)),
             .pathProbe(PathChallenge(number: 6, target: nodeID, sentTo: endpoint, candidates: [endpoint, endpoint])),
             .pathProbe(PathChallenge(number: 6, target: nodeID, sentTo: endpoint, candidates: [], offersRest: true)),
             .pathProof(
@@ -78,13 +76,11 @@ import Testing
             .isPinned(subnet), .notReady,
         ]
         let questions: [PeerRequest] = [
-            .countContainers(subnet), .sendPacket(to: subnet.base), .path(to: nodeID, relayed: true),
+            .countContainers(subnet), .sendPacket(to: subnet.base),
             .callPort(9_100, isTCP: true, of: subnet.base), .keptReport(of: nodeID), .keepReport([1, 2]),
             .permitTest(of: nodeID),
         ]
-        let answers: [PeerAnswer] = [
-            .count(4), .path(Endpoint(address: .v4(subnet.base), port: 5)), .status([6], ageSeconds: 7),
-        ]
+        let answers: [PeerAnswer] = [.count(4), .status([6], ageSeconds: 7)]
         return (commands.map { .command($0, dryRun: $0 == .move) } + questions).map {
             .request($0, number: 1, instance: 2)
         }

@@ -41,9 +41,9 @@ import Testing
     }
 
     @Test func `a record says whether its node relays, and whether it is behind NAT`() throws {
-        for (isRelay, isBehindNAT) in [(false, false), (true, false), (false, true), (true, true)] {
+        for (relays, isBehindNAT) in [(false, false), (true, false), (false, true), (true, true)] {
             var record = try record(next: nil)
-            record.isRelay = isRelay
+            record.relaysPackets = relays
             record.isBehindNAT = isBehindNAT
             #expect(try NodeRecord(encoded: record.encoded()) == record)
         }

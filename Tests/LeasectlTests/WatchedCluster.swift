@@ -39,7 +39,7 @@ struct WatchedCluster {
             report.uptimeSeconds = uptimes[number] ?? 3_600
             report.ready = !unready.contains(number)
             let answers = member.liveness == .alive && !unanswered.contains(number)
-            return (member, answers ? report : MachineReport(member, canReport: true))
+            return (member, answers ? report : MachineReport(member))
         }
     }
 

@@ -29,7 +29,6 @@ extension NodeRecord {
             nodeID: .node(number), publicKey: [number], version: RecordVersion(sequence: 1, runNonce: 1),
             name: "node-\(number)", fingerprint: 1, endpoint: .open(number), publicIP: Endpoint.open(number).address,
             backend: .alloc, software: "test")
-        record.provesPaths = true
         record.relaysPackets = true
         return record
     }
@@ -45,16 +44,7 @@ extension NodeRecord {
     /// The same node with WireGuard on gossip's port, so that its paths can be idle.
     var withPauses: NodeRecord {
         var record = self
-        record.knowsContacts = true
         record.backend = .wireGuard(WireGuardOffer(publicKey: publicKey, port: endpoint.port))
-        return record
-    }
-
-    /// The same node on a release that knows no probes.
-    var withoutProbes: NodeRecord {
-        var record = self
-        record.provesPaths = false
-        record.relaysPackets = false
         return record
     }
 }

@@ -81,11 +81,10 @@ import Testing
         #expect(try step() == .probeLAN([.direct(neighbour.endpoint)]))
     }
 
-    @Test(arguments: [(nil, [1, 2, 4, 8, 16, 32, 60, 60]), (30, [1, 2, 4, 8, 16, 30, 30, 30])] as [(Int?, [Double])])
-    mutating func `the pause between searches doubles up to its limit`(limit: Int?, seconds: [Double]) throws {
-        for longest in seconds {
+    @Test mutating func `the pause between searches doubles up to its limit`() throws {
+        for longest in [1.0, 2, 4, 8, 16, 32, 60, 60] {
             _ = try search()
-            searches.pause(peer, limit: limit.map { .seconds($0) }, among: peers, now, using: &random)
+            searches.pause(peer, among: peers, now, using: &random)
             searches.reschedule(now)
             let pause = try #require(searches.nextDeadline) - now
             #expect((0.75 * longest...longest).contains(pause.inSeconds))

@@ -68,14 +68,6 @@ import Testing
         #expect(peers.works(peer))
     }
 
-    @Test func `a peer that goes back to a release without probes loses its relayed path`() throws {
-        var peers = try PeerPaths(of: .site(1), .site(2), .server(3))
-        peers.reach(peer, on: .relayed(by: .node(3)))
-        let isWithdrawn = peers.update(NodeRecord.site(2).withoutProbes)
-        #expect(isWithdrawn)
-        #expect(peers[peer]?.path == .direct(.lan(2)))
-    }
-
     @Test func `a proof expires in the status, unless the path is quiet`() throws {
         var peers = try PeerPaths(of: .site(1), .server(2))
         peers.reach(peer, on: .direct(.open(2)))

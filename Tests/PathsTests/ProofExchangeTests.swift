@@ -51,38 +51,6 @@ import Testing
         #expect(target == Destination(.open(isSeed ? 9 : 1)))
     }
 
-    @Test mutating func `an older release gets a ping at a known endpoint, and must answer from there`() throws {
-        let peers = try PeerPaths(of: .server(1), NodeRecord.server(2).withoutProbes)
-        for source in [Endpoint.open(9), .open(2)] {
-            guard
-                case .ping(peer, let sequence, Destination(.open(2))) = probe(on: .direct(.open(2)), among: peers).first
-            else { throw Unexpected() }
-            let answer = asker.acceptAcknowledgement(sequence, by: peer, from: Destination(source), start)
-            #expect(answer?.path == (source == .open(2) ? .direct(source) : nil))
-        }
-    }
-
-    @Test(arguments: [2, 3] as [UInt8])
-    mutating func `an older release must sign for any other endpoint`(signer: UInt8) throws {
-        let peers = try PeerPaths(of: .server(1), NodeRecord.site(2).withoutProbes)
-        guard case .challenge(let number, .router(2)) = message(probe(on: .direct(.router(2)), among: peers)) else {
-            throw Unexpected()
-        }
-        var responder = ProofExchange(of: signer)
-        let response = responder.respond(to: number, endpoint: .router(2), at: Destination(.open(1)), start)
-        guard case .response(number, let signature) = message(response) else { throw Unexpected() }
-        let answer = asker.acceptResponse(number, signature: signature, by: peer, from: .router(2), among: peers, start)
-        #expect(answer?.path == (signer == 2 ? .direct(.router(2)) : nil))
-    }
-
-    @Test mutating func `an older member forwards no probe, so it is asked where it sees the peer`() throws {
-        let peers = try PeerPaths(of: .site(1), .site(2), NodeRecord.server(3).withoutProbes)
-        let question = asker.introduce(peer, through: .node(3), among: peers, start, using: &random)
-        guard case .ask(.node(3), about: peer, relayed: false, let number) = question.first else { throw Unexpected() }
-        #expect(asker.acceptEndpoint(number, by: peer, start)?.subject == nil)
-        #expect(asker.acceptEndpoint(number, by: .node(3), start)?.subject == peer)
-    }
-
     @Test mutating func `a resting path is probed only through relays`() throws {
         var peers = try PeerPaths(of: .site(1), .site(2), .server(3))
         peers.setActivity(.quiet, of: peer)
@@ -93,7 +61,6 @@ import Testing
 
     @Test mutating func `a flood of questions gets a limited number of signatures`() {
         #expect((0..<5_000).count { _ in asker.spendSignature(start) } == Challenges.maxSignatures)
-        #expect(asker.respond(to: 1, endpoint: .open(1), at: Destination(.open(2)), start) == [])
     }
 
     private struct Unexpected: Error {}

@@ -14,15 +14,14 @@ extension ConnectionTest {
 
     /// - Parameter client: the number of the sender that has a connection to each port.
     private func test(
-        isTCP: Bool = true, versions: [String] = ["0.4.1"], ports: [UInt16], isMetered: Bool = false,
-        client: Int? = nil
+        isTCP: Bool = true, peers: Int = 1, ports: [UInt16], isMetered: Bool = false, client: Int? = nil
     ) -> ConnectionTest {
         let host = AnyIPAddress.v4(IPv4Address(bits: 0xC0A8_3202))
-        let senders = versions.enumerated().map { number, software in
+        let senders = (0..<peers).map { number in
             var record = NodeRecord(
                 nodeID: NodeID(bits: UInt128(number)), publicKey: [], version: RecordVersion(sequence: 1, runNonce: 1),
                 name: "n", fingerprint: 0, endpoint: Endpoint(address: host, port: 8_473), publicIP: host,
-                backend: .hostGateway, software: software)
+                backend: .hostGateway, software: "test")
             record.claim = (try? IPv4Block(parsing: "10.245.\(number).0/24")).map {
                 Claim(subnet: $0, claimClass: .tentative, epoch: 1)
             }
@@ -45,26 +44,16 @@ extension ConnectionTest {
 
     @Test(arguments: [2, 3, 8, 9, 200])
     func `up to eight peers try each port, and that is proof in a cluster of any size`(peers: Int) {
-        let test = test(versions: Array(repeating: "0.4.1", count: peers), ports: [80, 5_432])
+        let test = test(peers: peers, ports: [80, 5_432])
         #expect(test.rounds.map { Set($0.map(\.sender)).count } == Array(repeating: min(peers, 8), count: 3))
         #expect(test.triesAllPorts)
     }
 
     @Test(arguments: [(false, 8), (true, 2)])
     func `a peer with a connection to a port is among those that try it`(isMetered: Bool, packets: Int) {
-        let versions = Array(repeating: "0.4.1", count: 200)
-        let test = test(versions: versions, ports: [5_432], isMetered: isMetered, client: 150)
+        let test = test(peers: 200, ports: [5_432], isMetered: isMetered, client: 150)
         #expect(test.rounds[1].first?.sender == NodeID(bits: 150))
         #expect(test.rounds[1].count == packets)
-    }
-
-    @Test func `a version that may complete a handshake calls no application`() {
-        let old = test(versions: ["0.4.0~git20270101.1625.e254773"], ports: [80])
-        #expect(old.packets.map(\.target.port) == [33_434, 33_434])
-        #expect(!old.triesAllPorts)
-        let mixed = test(versions: ["0.4.0", "0.4.1~git20270102.0230.0123456"], ports: [80])
-        #expect(mixed.packets.suffix(2).map(\.sender) == [NodeID(bits: 1), NodeID(bits: 1)])
-        #expect(test(isTCP: false, versions: ["0.4.0"], ports: [53]).triesAllPorts)
     }
 
     @Test func `a test proves nothing without a service, or with more than it may try`() {

@@ -22,7 +22,7 @@ import Testing
                 var trial = RouteTrial.Target(subnet: subnet, endpoint: Endpoint(address: .v4(subnet.base), port: 1))
                 if hasIPv6 { trial.ipv6 = IPv6Trial(in: try AnyIPBlock(parsing: "fd00:0:0:\(peer)::/64")) }
                 let target = LaneChooser.Target(
-                    trial: trial, needsProof: true, isRunning: true, runsOlderVersion: false)
+                    trial: trial, needsProof: true, isRunning: true)
                 feed(node, .targets([NodeID(bits: UInt128(peer)): target], initial: .unproven))
             }
         }

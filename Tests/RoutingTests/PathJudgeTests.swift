@@ -34,7 +34,7 @@ import Testing
 
         func showTarget() {
             let target = PathJudge.Target(
-                path: path, direct: Self.direct, understandsAvoidPath: true, instance: instance)
+                path: path, direct: Self.direct, instance: instance)
             feed(.targets([node: target]))
         }
 
@@ -234,7 +234,7 @@ import Testing
         let node = NodeID(bits: 1)
         let moved = Path.direct(Endpoint(address: .v4(IPv4Address(bits: 0xC612_0002)), port: 8_473))
         let after = PathJudge.Input.targets([
-            node: PathJudge.Target(path: moved, direct: moved, understandsAvoidPath: true)
+            node: PathJudge.Target(path: moved, direct: moved)
         ])
         let later = Instant.zero + .seconds(10)
 

@@ -19,7 +19,6 @@ import Testing
             nodeID: NodeID(bits: UInt128(number)), publicKey: [], version: RecordVersion(sequence: 1, runNonce: 1),
             name: "n", fingerprint: 0, endpoint: Endpoint(address: address, port: 8_473), publicIP: address,
             backend: .hostGateway, software: "")
-        record.provesPaths = true
         if hasWireGuard { record.tunnels.append(.wireGuard(WireGuardOffer(publicKey: [], port: 8_473))) }
         return record
     }

@@ -53,7 +53,7 @@ import Testing
     @Test func `the numbers of a later release are shown as unknown, and its additions are skipped`() throws {
         var writer = ByteWriter()
         writer.field(200) { $0.raw([1, 2, 3]) }
-        writer.field(2) { $0.raw([250, 3, 251]) }
+        writer.field(6) { $0.raw([0, 250, 1, 0, 3, 1, 0, 251, 1]) }
         writer.field(5) {
             $0.integer(UInt8(26))
             for peer in [UInt64(2), 999] {
@@ -68,18 +68,10 @@ import Testing
     }
 
     @Test(arguments: Problem.all.filter { $0.number != nil })
-    func `each problem arrives, and fe849b05 fails status for it only if this release does`(problem: Problem) throws {
+    func `each problem arrives`(problem: Problem) throws {
         var report = StatusReport(Self.status, findings: [], uptime: .zero)
         report.problems = [problem]
         #expect(try StatusReport(encoded: report.encoded, nodes: Self.nodes).problems == [problem])
-        var reader = ByteReader(report.encoded)
-        var released: [UInt8] = []
-        while reader.remaining > 0 {
-            let (tag, bytes) = try reader.field()
-            if tag == 2 { released += bytes }
-        }
-        let harmless: [UInt8] = [6, 13, 15, 16]
-        #expect(released.contains { !harmless.contains($0) } == problem.failsStatus)
     }
 
     @Test(arguments: [false, true]) func `a later release says whether its problem fails status`(fails: Bool) throws {

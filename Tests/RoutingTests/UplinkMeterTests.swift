@@ -37,16 +37,14 @@ import Testing
         #expect(excess(afterHours: 2, hourly: [.paths: 400_000]) == .paths)
     }
 
-    @Test func `earlier releases are named for the bytes that they cause`() {
+    @Test func `the machines that cause an excess are named`() {
         var uplink = UplinkInfo(usage: nil)
-        func explain(_ purpose: UplinkPurpose) -> UplinkInfo.Excess {
-            uplink.explain(purpose, withoutBudget: ["hub"], inUse: ["office"])
-        }
-        #expect(explain(.requests) == .init(.earlierRelease, machines: ["hub"]))
+        func explain(_ purpose: UplinkPurpose) -> UplinkInfo.Excess { uplink.explain(purpose, inUse: ["office"]) }
+        #expect(explain(.requests) == .init(.requests))
         #expect(explain(.paths) == .init(.paths, machines: ["office"]))
         #expect(explain(.pings) == .init(.reconnection))
-        uplink.earlierPeers = ["till"]
-        #expect(explain(.pings) == .init(.earlierRelease, machines: ["till"]))
+        uplink.peersWithoutWireGuard = ["till"]
+        #expect(explain(.pings) == .init(.noWireGuard, machines: ["till"]))
         #expect(explain(.updates) == .init(.updates))
     }
 }

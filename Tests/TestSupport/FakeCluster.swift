@@ -77,7 +77,7 @@ package struct FakeCluster: Sendable {
 
     package var reports: [MachineReport] {
         members.enumerated().map { index, member in
-            var report = MachineReport(member, canReport: true)
+            var report = MachineReport(member)
             guard member.liveness.isLive == true else { return report }
             report.answered = true
             report.ready = true

@@ -98,14 +98,6 @@ import Testing
         #expect(health(in: page[.nodes], after: "<tr class=\"") == ["unknown", "unknown", "working"])
     }
 
-    @Test func `a machine whose release cannot report does not count as working`() {
-        let cluster = Sample.cluster(size: 3)
-        let reports = cluster.reports.dropLast() + [MachineReport(cluster.members[2], canReport: false)]
-        let page = render(cluster, .answered(Array(reports), ageSeconds: 0))
-        #expect(page[.summary]?.contains("2 of 3 machines are known to work") == true)
-        #expect(page[.nodes]?.contains("unknown (its release cannot report)") == true)
-    }
-
     @Test func `many faults are folded away, and commands for other machines lack this one's instance`() throws {
         var cluster = Sample.cluster(size: 20)
         cluster.blocked = (0..<10).map { [2 * $0, 2 * $0 + 1] }

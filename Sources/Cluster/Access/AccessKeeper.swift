@@ -176,8 +176,6 @@ package struct AccessKeeper: Sendable {
         var shown = NodeAccess(
             stamp: shownStamp ?? anchor.map(RosterStamp.init),
             voucher: roster?.machines[identity.nodeID] == nil ? knocker.voucher : nil)
-        shown.helpsRecovery = isManaged
-        shown.knowsContainerRules = isManaged
         shown.lacksNames = isManaged && !hasNames
         shown.isUnenforced = isUnenforced
         return shown

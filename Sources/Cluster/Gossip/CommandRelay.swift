@@ -13,8 +13,6 @@ package enum PeerRequest: Hashable, Sendable {
     case sendPacket(to: IPv4Address)
     /// Asks the same as `sendPacket` for a port of a device: a datagram, or the first packet of a TCP connection.
     case callPort(UInt16, isTCP: Bool, of: IPv4Address)
-    /// Asks where WireGuard packets for the given node can be sent. `relayed`: through the peer.
-    case path(to: NodeID, relayed: Bool)
     /// Asks what the peer sees at its end of the tunnel to the requesting node. The answer's count holds the report.
     case reportPathEnd
     /// Asks the peer to avoid the direct path between the two nodes for this long, as the requesting node does. Zero
@@ -34,8 +32,6 @@ package enum PeerAnswer: Hashable, Sendable {
     case outcome(CommandOutcome)
     /// A number of containers or of sent packets.
     case count(UInt32)
-    /// The endpoint to which packets can be sent.
-    case path(Endpoint)
     /// An encoded `StatusReport`. It has an age only if it comes from a stored copy.
     case status([UInt8], ageSeconds: UInt32? = nil)
 
@@ -191,8 +187,6 @@ struct CommandRelay: Sendable {
             return receive(command, dryRun: dryRun, number: number, from: sender, ledger)
         case .countContainers, .reportPathEnd, .avoidPath, .reportStatus: break
         case .keptReport, .keepReport, .permitTest: return []
-        case .path(let node, _):
-            guard ledger.table[node] != nil, node != ledger.own.nodeID, node != sender else { return [] }
         case .sendPacket(let address), .callPort(_, _, let address):
             // The address must be in the sender's own subnet, so that no member can aim this node at others.
             guard ledger.table.standingClaim(of: sender)?.claim.subnet.contains(address) == true else { return [] }

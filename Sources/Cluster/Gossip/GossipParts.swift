@@ -473,8 +473,6 @@ struct GossipParts: ~Copyable, Sendable {
             case .ping(let target, let sequence, let destination):
                 let ping = GossipMessage.ping(sequence: sequence, target: target, tableHash: tableHash)
                 send([ping], to: destination, piggyback: false)
-            case .ask(let member, let peer, let relayed, let number):
-                carryOut([.send(.path(to: peer, relayed: relayed), number: number, to: member)], now)
             case .pingFromPort(let port, let target, let sequence, let endpoint):
                 let ping = GossipMessage.ping(sequence: sequence, target: target, tableHash: tableHash)
                 guard access?.isOutside != true, let plaintext = encodeAlone(ping, to: endpoint) else { break }
@@ -819,10 +817,9 @@ struct GossipParts: ~Copyable, Sendable {
             send([.absenceReport(ledger.absence(of: owner, at: now))], to: source, piggyback: false)
         case .absenceReport(let report): feedLedger(.absence(report, by: sender), now)
         case .keyRing(let bytes): if members[sender] != nil { effects.append(.keyRing(bytes, from: sender)) }
-        case .pathProbe, .pathProof, .pathChallenge, .pathResponse:
+        case .pathProbe, .pathProof:
             guard let message = message.pathMessage else { break }
             feedPaths(.message(message, by: sender, from: source, isSeed: joiner.isSeed(source.endpoint)), now)
-        case .answer(.path(let endpoint), let number): feedPaths(.answered(endpoint, number: number, by: sender), now)
         case .request, .signedCommand:
             guard let asked = CommandRelay.request(in: message, from: sender, to: configuration.identity, access) else {
                 break

@@ -3,15 +3,9 @@ internal import LeaseLedger
 
 /// Tracks the open questions about paths. Limits how many this node asks, and how many answers it signs.
 struct Challenges: Sendable {
-    enum Question: Hashable {
-        case probe(Destination, offersRest: Bool = false)
-        /// A `pathChallenge`, for a peer that does not know probes.
-        case challenge(Endpoint)
-        /// A ping, for a peer that does not know probes.
-        case ping(Endpoint)
-        /// A request for the endpoint at which a member sees a peer, or for the port at which it relays that peer's
-        /// packets.
-        case endpoint(of: NodeID, relayed: Bool)
+    struct Question: Hashable {
+        let destination: Destination
+        var offersRest = false
     }
 
     private struct Open {
@@ -37,9 +31,7 @@ struct Challenges: Sendable {
     ) -> UInt64? {
         age(now)
         guard recent.count < Self.maxQuestions else { return nil }
-        var number = random.next()
-        // A ping's sequence number has 32 bits.
-        if case .ping = question { number >>= 32 }
+        let number = random.next()
         recent[number] = Open(asked: peer, question: question, sentAt: now)
         return number
     }

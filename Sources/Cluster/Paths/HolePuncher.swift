@@ -94,17 +94,15 @@ struct HolePuncher: Sendable {
         return .probe(Self.directPaths(to: node, peer, among: peers), through: members)
     }
 
-    /// Plans the next search. The pause doubles each time, up to `limit` or else the policy's.
-    mutating func pause(
-        _ node: NodeID, limit: Duration? = nil, among peers: PeerPaths, _ now: Instant, using random: inout SplitMix64
-    ) {
+    /// Plans the next search. The pause doubles each time, up to the policy's limit.
+    mutating func pause(_ node: NodeID, among peers: PeerPaths, _ now: Instant, using random: inout SplitMix64) {
         guard let peer = peers[node] else { return }
         // An idle path counts as lost, because nothing renews its proof.
         let works = peer.works && peer.policy.isKeptUp
         // In a large cluster, all searches together send a few datagrams a second.
         let share = Duration.seconds(searches.count * (works && peer.worksDirectly ? 2 : 6))
-        let usualLimit = max(share, works ? peer.policy.searchPause.working : peer.policy.searchPause.lost)
-        searches[node]?.finish(longestPause: limit ?? usualLimit, now, using: &random)
+        let limit = max(share, works ? peer.policy.searchPause.working : peer.policy.searchPause.lost)
+        searches[node]?.finish(longestPause: limit, now, using: &random)
     }
 
     /// The members to try in this round. Later rounds and searches try all others.
@@ -131,20 +129,20 @@ struct HolePuncher: Sendable {
     private static func isDone(_ node: NodeID, _ peer: PathTableRow, among peers: PeerPaths) -> Bool {
         guard peer.policy.isKeptUp else { return lanPaths(to: peer, among: peers).isEmpty }
         let hasBestPath = peer.works && peers.isBest(peer)
-        return hasBestPath && !peer.lacksDetour && !lacksOwnAddress(node, peer, among: peers)
+        return hasBestPath && !peer.lacksDetour && !lacksOwnAddress(node, among: peers)
     }
 
     /// Whether this node does not know yet where the peer sees it. Only a proof tells it.
-    private static func lacksOwnAddress(_ node: NodeID, _ peer: PathTableRow, among peers: PeerPaths) -> Bool {
-        peers.surroundings.isBehindNAT && peer.published.provesPaths && peers.findings[node]?.seenAs == nil
+    private static func lacksOwnAddress(_ node: NodeID, among peers: PeerPaths) -> Bool {
+        peers.surroundings.isBehindNAT && peers.findings[node]?.seenAs == nil
     }
 
     /// The candidates that would replace the path in use. That path is probed too while either node has yet to learn
     /// its router's address. A peer forgets that it is behind NAT when it loses its database.
     private static func directPaths(to node: NodeID, _ peer: PathTableRow, among peers: PeerPaths) -> [Path] {
         let isTranslated = peers.rank(of: peer.path, to: peer) == .translated
-        let isPeerUnaware = isTranslated && peer.published.provesPaths && !peer.published.isBehindNAT
-        let probesPathInUse = isPeerUnaware || lacksOwnAddress(node, peer, among: peers)
+        let isPeerUnaware = isTranslated && !peer.published.isBehindNAT
+        let probesPathInUse = isPeerUnaware || lacksOwnAddress(node, among: peers)
         return peer.candidates(peers.findings[node], in: peers.surroundings).map(Path.direct).filter { path in
             let isWanted = probesPathInUse && path == peer.path
             return isWanted || peers.isBetter(path, for: peer)

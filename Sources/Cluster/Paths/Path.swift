@@ -55,8 +55,7 @@ package struct PathStatus: Hashable, Sendable {
     package var seenAs: Endpoint?
     /// Whether a router changes the address of either node on this path.
     package var isTranslated: Bool
-    /// An endpoint to try for WireGuard's packets while no path carries them: where a member sees the peer, or a port
-    /// of a member with --relay-ports. It serves pairs that depend on a member whose release does not prove paths.
+    /// An endpoint to try for WireGuard's packets while no path carries them: where a member sees the peer.
     package var fallback: Endpoint?
     /// The member through which the containers' packets go instead, because they do not arrive on `path`.
     package var detour: NodeID?
@@ -168,7 +167,7 @@ struct Surroundings: Sendable {
     /// search finds it: a node behind NAT never skips an endpoint.
     func isInRemoteLAN(_ endpoint: Endpoint, of peer: PathTableRow.Published) -> Bool {
         let address = endpoint.address
-        guard peer.isBehindNAT, peer.provesPaths, address.isPrivate, !isBehindNAT else { return false }
+        guard peer.isBehindNAT, address.isPrivate, !isBehindNAT else { return false }
         let isNearby = addresses.contains { $0.isOnLink(address) } || isInVPN(address) || isInOwnRange(address)
         return hasPublicUplink(in: address.family) && !isNearby && !seeds.contains(endpoint)
     }

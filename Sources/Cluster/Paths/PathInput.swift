@@ -22,8 +22,6 @@ extension PathTable {
         case acknowledged(sequence: UInt32, by: NodeID, from: Destination)
         /// The peer has answered `Effect.pingFromPort` at this port.
         case answeredAtSparePort(UInt16, by: NodeID, from: Endpoint)
-        /// A member answers `Effect.ask`.
-        case answered(Endpoint, number: UInt64, by: NodeID)
         /// A peer has sent a path message. `isSeed` is true if the source is a seed, an endpoint that the operator has
         /// named.
         case message(PathMessage, by: NodeID, from: Destination, isSeed: Bool)
@@ -47,8 +45,6 @@ extension PathTable {
         case pingFromPort(UInt16?, NodeID, sequence: UInt32, to: Endpoint)
         /// The endpoint's entry in `movedPorts` has changed.
         case portMoved(Endpoint, to: UInt16?)
-        /// Ask a member where it sees a peer, or at which port it relays the packets for that peer.
-        case ask(NodeID, about: NodeID, relayed: Bool, number: UInt64)
         case keepalive(Endpoint, Beacon? = nil)
         /// A search across a metered uplink has found no path.
         case failed(NodeID)

@@ -65,22 +65,10 @@ package struct PathProof: Hashable, Sendable {
         for endpoint in [sentTo, seenAt] + candidates { writer.endpoint(endpoint) }
         return writer.bytes
     }
-
-    /// The bytes that a `pathResponse` signs. No record or revocation begins like this.
-    static func responseBytes(number: UInt64, endpoint: Endpoint) -> [UInt8] {
-        var writer = ByteWriter(reserving: 48)
-        writer.raw(Array("felt path".utf8))
-        writer.integer(number)
-        writer.endpoint(endpoint)
-        return writer.bytes
-    }
 }
 
 /// A message with which two nodes prove a path.
 package enum PathMessage: Hashable, Sendable {
     case probe(PathChallenge)
     case proof(PathProof)
-    /// The probe for a peer that does not know `probe`: "sign that you receive datagrams at this endpoint".
-    case challenge(number: UInt64, endpoint: Endpoint)
-    case response(number: UInt64, signature: [UInt8])
 }

@@ -51,7 +51,6 @@ package struct PathTable: Sendable {
         case .acknowledged(let sequence, let node, let source): acknowledged(sequence, by: node, from: source, now)
         case .answeredAtSparePort(let port, let node, let endpoint):
             effects += reconnection.noteAnswer(atSparePort: port, by: node, from: endpoint, among: peers, now)
-        case .answered(let endpoint, let number, let node): answered(endpoint, number: number, by: node, now)
         case .message(let message, let node, let source, let isSeed):
             receive(message, by: node, from: source, isSeed: isSeed, now)
         case .doubted(let node):
@@ -337,7 +336,6 @@ package struct PathTable: Sendable {
         defer { reviewMetering(of: node, now) }
         guard path != previous.path || !previous.works else { return }
         if path != previous.path || previous.isLost || !peers.hasDefaultPath(peer) { effects.append(.changed(node)) }
-        if peers.carriesPackets(peer) { peers.forgetRelayPort(of: node) }
         if peer.mayPassFirewall { keepalives.start(at: now + Keepalives.interval) }
         if peer.isLive, !peer.isResting, !searches.contains(node), !peers.isBest(peer) || peer.lacksDetour {
             search(for: node, now)
@@ -373,9 +371,7 @@ package struct PathTable: Sendable {
             switch searches.step(for: node, among: peers, now) {
             case .probe(let paths, let members):
                 for path in paths { probe(node, on: path, now) }
-                for member in members {
-                    effects += proofs.introduce(node, through: member, among: peers, now, using: &random)
-                }
+                for member in members { probe(node, on: .relayed(by: member), now) }
             case .probeLAN(let paths):
                 for path in paths { probe(node, on: path, now) }
                 searches.pause(node, among: peers, now, using: &random)
@@ -400,17 +396,7 @@ package struct PathTable: Sendable {
             // Brings forward the searches that can end a hold-down. On a quiet path, they are up to an hour apart.
             for held in reconnection.heldDownPeers(at: now) { searches.bringForward(held, among: peers, now) }
         }
-        var pauseLimit: Duration?
-        if !peers.carriesPackets(peer), peer.published.isBehindNAT || surroundings.isBehindNAT {
-            // Asks after every search, because a member that was restarted opens its ports only when it is asked.
-            if let member = peers.relays.memberWithPorts(for: node, among: peers.rows) {
-                effects += proofs.ask(member, about: node, relayed: true, now, using: &random)
-                pauseLimit = .seconds(30)
-            } else if peers.forgetRelayPort(of: node) {
-                effects.append(.changed(node))
-            }
-        }
-        searches.pause(node, limit: pauseLimit, among: peers, now, using: &random)
+        searches.pause(node, among: peers, now, using: &random)
     }
 
     private mutating func reprobe(_ node: NodeID, _ now: Instant) {
@@ -435,35 +421,16 @@ package struct PathTable: Sendable {
             guard acceptProbe(probe, by: node, from: source, now) else { return }
             effects += proofs.answer(probe, by: node, from: source, isSeed: isSeed, among: peers)
         case .proof(let proof): acceptProof(proof, by: node, from: source, now)
-        case .challenge(let number, let endpoint):
-            noteSeen(at: endpoint, by: node, now)
-            guard let target = isSeed ? source : peers.destination(of: node) else { return }
-            effects += proofs.respond(to: number, endpoint: endpoint, at: target, now)
-        case .response(let number, let signature):
-            let answer = proofs.acceptResponse(
-                number, signature: signature, by: node, from: source.endpoint, among: peers, now)
-            if let answer { prove(answer.path, to: node, sentAt: answer.sentAt, now) }
         }
     }
 
     private mutating func acknowledged(_ sequence: UInt32, by node: NodeID, from source: Destination, _ now: Instant) {
         guard let peer = peers[node] else { return }
         effects += reconnection.noteAcknowledgement(sequence, by: node, from: source.endpoint, now)
-        if let ping = checks.takePing(sequence, answeredBy: node, now) {
-            guard ping.path == peer.path, source.path.relay == peer.path.relay else { return }
-            prove(peer.path, to: node, sentAt: ping.sentAt, now)
-        } else if let answer = proofs.acceptAcknowledgement(sequence, by: node, from: source, now) {
-            prove(answer.path, to: node, sentAt: answer.sentAt, now)
-        }
-    }
-
-    private mutating func answered(_ endpoint: Endpoint, number: UInt64, by node: NodeID, _ now: Instant) {
-        guard peers[node] != nil, let (subject, isRelayPort) = proofs.acceptEndpoint(number, by: node, now),
-            peers[subject] != nil, surroundings.mayBePeer(endpoint)
+        guard let ping = checks.takePing(sequence, answeredBy: node, now), ping.path == peer.path,
+            source.path.relay == peer.path.relay
         else { return }
-        let previous = peers.status(of: subject, at: now)?.fallback
-        if isRelayPort { peers.setRelayPort(endpoint, of: subject) } else { noteReported([endpoint], of: subject, now) }
-        if peers.status(of: subject, at: now)?.fallback != previous { effects.append(.changed(subject)) }
+        prove(peer.path, to: node, sentAt: ping.sentAt, now)
     }
 
     /// - Returns: whether the probe gets a proof. An offer to rest gets one only if this node agrees.

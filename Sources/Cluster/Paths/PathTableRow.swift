@@ -8,9 +8,7 @@ package struct PathTableRow: Sendable {
         let publicKey: [UInt8]
         let endpoints: [Endpoint]
         let isBehindNAT: Bool
-        let provesPaths: Bool
         let relaysPackets: Bool
-        let hasRelayPorts: Bool
         let offersWireGuard: Bool
         let pausesPaths: Bool
         let contact: NodeID?
@@ -20,9 +18,7 @@ package struct PathTableRow: Sendable {
             let maxCount = NodeRecord.maxEndpoints
             endpoints = record.endpoints.count <= maxCount ? record.endpoints : Array(record.endpoints.prefix(maxCount))
             isBehindNAT = record.isBehindNAT
-            provesPaths = record.provesPaths
             relaysPackets = record.relaysPackets
-            hasRelayPorts = record.isRelay
             offersWireGuard = record.wireGuard != nil
             pausesPaths = record.pausesPaths
             contact = record.contact
@@ -42,8 +38,6 @@ package struct PathTableRow: Sendable {
         /// When this node last acted on a datagram that came on another path.
         var sourceTested: Instant?
         var seenAs: Endpoint?
-        /// The endpoint at which a member with --relay-ports relays this pair's packets.
-        var relayPort: Endpoint?
         /// Whether the pair has needed a third member. A stateful firewall may be between them, even without NAT.
         var wasIntroduced = false
         /// Whether the last search has ended with a path through another member.

@@ -81,7 +81,7 @@ extension PeerPaths {
         return PathStatus(
             path: peer.path, rank: rank, evidence: evidence, lastDirect: peer.lastDirect, seenAs: found?.seenAs,
             isTranslated: rank == .translated || rank != .lan && isSeenElsewhere,
-            fallback: carriesPackets(peer) ? nil : found?.relayPort ?? found?.reported.first,
+            fallback: carriesPackets(peer) ? nil : found?.reported.first,
             detour: peer.avoids(peer.path) ? peer.detour : nil, use: peer.use)
     }
 

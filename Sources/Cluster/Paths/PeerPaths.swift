@@ -120,8 +120,7 @@ package struct PeerPaths: Sendable {
         rows[node]?.published = published
         rows[node]?.roundTrip.isRemote = published.isRemote
         if isWithdrawn(previous.lastDirect) { rows[node]?.lastDirect = nil }
-        let cannotUseRelay = previous.path.relay != nil && !published.provesPaths
-        guard isWithdrawn(previous.path.endpoint) || cannotUseRelay else { return false }
+        guard isWithdrawn(previous.path.endpoint) else { return false }
         reset(node, to: .direct(record.endpoint), isLost: true)
         rows[node]?.hasMoved = true
         return true
@@ -261,15 +260,6 @@ package struct PeerPaths: Sendable {
         guard let peer = rows[node] else { return }
         findings[node]?.source = nil
         findings[node]?.isOnlyRelayed = peer.works && peer.path.relay != nil
-    }
-
-    mutating func setRelayPort(_ endpoint: Endpoint, of node: NodeID) {
-        findings[node, default: .init()].relayPort = endpoint
-    }
-
-    /// - Returns: whether the pair had a port on a member with --relay-ports.
-    @discardableResult mutating func forgetRelayPort(of node: NodeID) -> Bool {
-        findings[node]?.relayPort.take() != nil
     }
 
     /// Records the endpoints at which other members see the peer.

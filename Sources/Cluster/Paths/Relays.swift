@@ -41,12 +41,6 @@ struct Relays: Sendable {
         members.sorted { spread($0, for: node) < spread($1, for: node) }
     }
 
-    /// The member with --relay-ports that the pair uses.
-    func memberWithPorts(for node: NodeID, among peers: PeerPaths.Rows) -> NodeID? {
-        let members = peers.all.filter { $0.key != node && $0.value.isLive && $0.value.published.hasRelayPorts }
-        return sorted(Array(members.keys), for: node).first
-    }
-
     /// Spreads the pairs over the relays. Both nodes of a pair get the same number.
     private func spread(_ relay: NodeID, for node: NodeID) -> UInt64 {
         let bits = nodeID.bits ^ node.bits ^ relay.bits

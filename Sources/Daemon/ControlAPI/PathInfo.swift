@@ -26,7 +26,6 @@ package struct PathInfo: Codable, Hashable, Sendable {
         package init(rawValue: String) { self.rawValue = rawValue }
 
         package static let testing = Cause(rawValue: "testing")
-        package static let oldRelease = Cause(rawValue: "old-release")
         package static let filtered = Cause(rawValue: "filtered")
         package static let untestable = Cause(rawValue: "untestable")
         package static let down = Cause(rawValue: "down")

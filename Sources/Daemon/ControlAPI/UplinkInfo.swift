@@ -44,7 +44,6 @@ package struct UplinkInfo: Codable, Hashable, Sendable {
             package let rawValue: String
             package init(rawValue: String) { self.rawValue = rawValue }
 
-            package static let earlierRelease = Cause(rawValue: "earlier-release")
             package static let noWireGuard = Cause(rawValue: "no-wireguard")
             package static let reconnection = Cause(rawValue: "reconnection")
             package static let paths = Cause(rawValue: "paths")
@@ -65,7 +64,6 @@ package struct UplinkInfo: Codable, Hashable, Sendable {
         package var words: String {
             let reason =
                 switch cause {
-                case .earlierRelease: "machines with an earlier release"
                 case .noWireGuard: "paths that cannot be idle without WireGuard on gossip's port"
                 case .reconnection: "pings and reconnection, as on a link that loses packets"
                 case .paths: "finding, testing and keeping up its paths"
@@ -86,9 +84,8 @@ package struct UplinkInfo: Codable, Hashable, Sendable {
     /// Whether the contact answers. Nil without a contact.
     package var contactAnswers: Bool?
     package var obstacle: Obstacle?
-    /// The live peers beyond the LAN that keep their paths to this metered machine up, by name: those of an earlier
-    /// release, and those without WireGuard on gossip's port. Nil if there are none.
-    package var earlierPeers: [String]?
+    /// The live peers beyond the LAN that keep their paths to this metered machine up, because they lack WireGuard on
+    /// gossip's port. Nil if there are none.
     package var peersWithoutWireGuard: [String]?
     /// Why the machine exceeds its budget. Nil within the budget, and without a contact.
     package var excess: Excess?

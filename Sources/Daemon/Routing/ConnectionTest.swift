@@ -1,5 +1,4 @@
 package import Addressing
-internal import ControlAPI
 package import Dataplane
 package import LeaseLedger
 
@@ -19,9 +18,6 @@ package struct ConnectionTest: Sendable {
 
     private static let minPackets = 2
     private static let maxPackets = 8
-    /// The first version whose TCP tests go unnoticed. An earlier version may complete the handshake, which an
-    /// application would see.
-    private static let firstQuietVersion = ProgramVersion(0, 4, 1)
 
     /// - Parameter rules: the allow rules. Ports that they close to all senders are left out. Nil in an open cluster.
     package init(
@@ -35,14 +31,11 @@ package struct ConnectionTest: Sendable {
         for listener in listeners where listener.isTCP == isTCP {
             let allowed = senders.filter { rules?.allows(listener, from: $0.nodeID) ?? true }
             if allowed.isEmpty { continue }
-            let quiet = allowed.filter {
-                !isTCP || ProgramVersion(in: $0.software) ?? .init(0) >= Self.firstQuietVersion
-            }
-            guard !quiet.isEmpty, tried.count < (isMetered ? 8 : 64) else { return }
+            guard tried.count < (isMetered ? 8 : 64) else { return }
             func isClient(_ sender: NodeRecord) -> Bool {
                 sender.claim.map { listener.hasClient(in: $0.subnet) } ?? false
             }
-            let ordered = quiet.filter(isClient) + quiet.filter { !isClient($0) }
+            let ordered = allowed.filter(isClient) + allowed.filter { !isClient($0) }
             let chosen = ordered.prefix(isMetered ? Self.minPackets : Self.maxPackets)
             rounds.append(Self.round(from: Array(chosen), to: [listener]))
             tried.append(listener)

@@ -72,7 +72,7 @@ struct HandshakeWatch: Sendable {
         let hasCrossed = session.receivedBytes > baseline
         let crossings = (previous?.crossings ?? 0) + (hasCrossed ? 1 : 0)
         // Two restarts would cross, too. The node with the higher ID restarts only at every second crossing, in case
-        // its peer runs an earlier version that never does.
+        // its peer's feltd is stopped.
         let hasTurn = hasCrossed && (nodeID < node || crossings.isMultiple(of: 2))
         // After a crossing, only the turn counts. Two ends that both retry early do so in step, and cross every time.
         let restarts = hasCrossed ? hasTurn : mayRetryEarly && spendEarlyRetry(on: node, now)

@@ -14,8 +14,6 @@ struct LaneChooser: Sendable {
         var needsProof: Bool
         /// Whether the peer is live, and this instance has heard from its feltd.
         var isRunning: Bool
-        /// Whether the peer runs an earlier version, which takes a plain route without a proof.
-        var runsOlderVersion: Bool
     }
 
     enum Input {
@@ -25,8 +23,6 @@ struct LaneChooser: Sendable {
         case retest(NodeID?)
         /// The path in use carries nothing, and an encrypted tunnel is ready.
         case blocked(NodeID)
-        /// The tunnel carries nothing, and there is no encrypted tunnel to fall back on.
-        case stranded(NodeID)
         case received(Probe, from: Endpoint)
         /// The peer's kernel has answered. `lane`: the state that corresponds to the interface on which the answer
         /// arrived. Nil if unknown.
@@ -46,9 +42,6 @@ struct LaneChooser: Sendable {
     private var proof = PlainRouteProof()
     private var survey = LaneSurvey()
     private var targets: [NodeID: Target] = [:]
-    /// Peers with an earlier version that only a plain route can reach. They get it without a proof, as in that
-    /// version.
-    private var exemptFromProof: Set<NodeID> = []
     private var initial = PlainRouteState.unproven
     private var effects: [Effect] = []
 
@@ -71,7 +64,6 @@ struct LaneChooser: Sendable {
             if let nodes = scope.nodes, nodes.allSatisfy({ targets[$0] == new[$0] }) { break }
             for node in scope.nodes ?? Set(targets.keys).union(new.keys) { targets[node] = new[node] }
             self.initial = initial
-            exemptFromProof = exemptFromProof.filter { targets[$0]?.runsOlderVersion == true }
             feedTrial(.targets(targets.mapValues(\.trial), initial: initial), now)
             feedProof(.targets(targets.filter { $0.value.needsProof && $0.value.trial.isLive }.mapValues(\.trial)), now)
             feedSurvey(.targets(targets.filter { !$0.value.isRunning }.mapValues(\.trial)), now)
@@ -79,10 +71,6 @@ struct LaneChooser: Sendable {
             feedTrial(.retest(node), now)
             feedProof(.retest(node), now)
         case .blocked(let node): feedTrial(.blocked(node), now)
-        case .stranded(let node):
-            if targets[node]?.runsOlderVersion == true, exemptFromProof.insert(node).inserted {
-                feedTrial(.restart(node), now)
-            }
         case .received(let probe, let source):
             if !probe.isAnswer { send(probe.answer(by: nodeID), to: probe.sender, at: source) }
             if probe.lane == .plain, !mayUsePlainRoute(to: probe.sender) {
@@ -106,7 +94,7 @@ struct LaneChooser: Sendable {
     /// Whether probes may take the plain route. A route that an earlier instance has chosen stays until a test fails.
     private func mayUsePlainRoute(to node: NodeID) -> Bool {
         guard let target = targets[node] else { return false }
-        guard target.needsProof, !exemptFromProof.contains(node) else { return true }
+        guard target.needsProof else { return true }
         return proof.verdict(for: node) ?? (states[target.trial.subnet] ?? initial).isInUse
     }
 

@@ -7,7 +7,7 @@ internal import LeaseLedger
 ///
 /// Different LANs use the same private addresses, so an address proves nothing. A peer is proven while the kernel
 /// resolves its IP address to its hardware address: either the address in its record, or the address at which it has
-/// answered gossip. The latter covers earlier versions, and repeaters and clouds that show another hardware address.
+/// answered gossip. The latter covers repeaters and clouds that show another hardware address.
 /// The proof does not need the peer's feltd. It ends when the link loses its carrier, and when the address stops
 /// answering or belongs to another machine.
 struct LinkProofs: Sendable {

@@ -17,8 +17,6 @@ struct PathJudge: Sendable {
         var path: Path
         /// The direct path that was last proven.
         var direct: Path?
-        /// Whether the peer's version understands `PeerRequest.avoidPath`.
-        var understandsAvoidPath: Bool
         /// The run nonce of the peer's feltd.
         var instance: UInt64 = 0
     }
@@ -344,11 +342,7 @@ struct PathJudge: Sendable {
         peers[node]?.until = now + span
         doubt(node, policy, now)
         announce(node)
-        guard let peer = peers[node], peer.target.understandsAvoidPath,
-            peer.avoided.contains(where: { $0.relay == nil })
-        else {
-            return
-        }
+        guard let peer = peers[node], peer.avoided.contains(where: { $0.relay == nil }) else { return }
         effects.append(.tell(node, span))
     }
 
@@ -366,7 +360,7 @@ struct PathJudge: Sendable {
         peers[node]?.nextMeasurement = now + pause
         peers[node]?.relayBackoff = Self.relayRetries.first
         announce(node)
-        if peers[node]?.target.understandsAvoidPath == true { effects.append(.tell(node, .zero)) }
+        if peers[node] != nil { effects.append(.tell(node, .zero)) }
     }
 
     private mutating func acceptAvoidRequest(_ node: NodeID, for span: Duration, _ policy: PathPolicy, _ now: Instant) {

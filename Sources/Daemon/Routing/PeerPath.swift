@@ -90,7 +90,7 @@ struct PeerPath {
         }
         // A router forwards only gossip's port. A peer that reaches this node's own address can send first.
         let isHidden = status.seenAs.map { !own.endpoints.contains($0) } ?? false
-        return status.lastDirect != nil && isHidden && peer.provesPaths ? .framed : .published
+        return status.lastDirect != nil && isHidden ? .framed : .published
     }
 
     /// The route of the peer's frames. Nil if the peer is not a member.
@@ -187,9 +187,9 @@ struct PeerPath {
 
     // MARK: For the probes
 
-    /// The subnet at which the peer answers probes. Nil if its version answers none, or if this machine has left the
-    /// cluster: then the peer's filter drops them.
-    private var probedSubnet: IPv4Block? { peer.provesPaths && own.role != .departed ? planned?.subnet : nil }
+    /// The subnet at which the peer answers probes. Nil if this machine has left the cluster: then the peer's filter
+    /// drops them.
+    private var probedSubnet: IPv4Block? { own.role != .departed ? planned?.subnet : nil }
 
     /// - Parameter uplink: the address at which peers see this node, if a router translates it.
     func probeTarget(in plan: NetworkPlan, uplink: AnyIPAddress? = nil) -> Prober.Target? {
@@ -222,7 +222,7 @@ struct PeerPath {
         }
         return PathJudge.Target(
             path: relay.map(Path.relayed) ?? status.path, direct: status.lastDirect.map(Path.direct),
-            understandsAvoidPath: peer.link != nil, instance: peer.version.runNonce)
+            instance: peer.version.runNonce)
     }
 
     /// Returns the peer as a target for `LaneChooser`. Nil unless the pair has a choice of lanes.
@@ -233,13 +233,9 @@ struct PeerPath {
         var target = RouteTrial.Target(
             subnet: subnet, endpoint: Endpoint(address: .v4(subnet.base), port: peer.endpoint.port))
         target.gateway = plain?.address
-        // An earlier version has no route for the answers.
-        let runsOlderVersion = peer.link == nil
-        if !runsOlderVersion { target.ipv6 = planned.ipv6Trial }
+        target.ipv6 = planned.ipv6Trial
         target.isLive = isLive
-        return LaneChooser.Target(
-            trial: target, needsProof: planned.isOnSameLink, isRunning: isLive && !isAssumed,
-            runsOlderVersion: runsOlderVersion)
+        return LaneChooser.Target(trial: target, needsProof: planned.isOnSameLink, isRunning: isLive && !isAssumed)
     }
 }
 

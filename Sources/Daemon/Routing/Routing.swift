@@ -730,7 +730,6 @@ package struct Routing: Sendable {
                 // another netmask, or a firewall may admit only gossip's port.
                 feedLanes(.blocked(node), moment)
             case .blocked(let node):
-                feedLanes(.stranded(node), moment)
                 // Without a third member there is no relay.
                 if moment.gossip.aliveCount > 1 { feedJudge(.blocked(node), moment) }
             case .missed(let node): if moment.gossip.aliveCount > 1 { feedJudge(.missed(node), moment) }

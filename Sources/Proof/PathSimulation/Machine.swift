@@ -135,10 +135,7 @@ final class Machine: Host {
         record.endpoints = endpoints
         record.publicIP = publicAddress ?? address
         record.publicName = publicName
-        record.provesPaths = true
         record.relaysPackets = relaysPackets && !isMetered
-        record.knowsContacts = true
-        record.keepsBudget = true
         record.isMetered = isMetered
         record.link = NodeLink(hardwareAddress: hardwareAddress)
         record.tunnels = settings.tunnels(vtepMAC: vtepMAC)

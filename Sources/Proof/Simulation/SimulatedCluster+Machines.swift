@@ -59,11 +59,8 @@ extension SimulatedCluster {
         own.isBehindNAT = own.isBehindNAT && own.publicIP == node.endpoint.address
         own.endpoints = [node.endpoint, node.privateEndpoint].compactMap(\.self)
         own.publicIP = node.endpoint.address
-        own.provesPaths = true
         own.relaysPackets = node.relaysPackets && !node.isMetered
         if hasMeteredNodes {
-            own.knowsContacts = true
-            own.keepsBudget = true
             own.isMetered = node.isMetered
             own.tunnels = [own.backend, .wireGuard(WireGuardOffer(publicKey: own.publicKey, port: own.endpoint.port))]
         }

@@ -39,7 +39,7 @@ package enum Diagnosis {
         one(NameChecks.answers), NameChecks.droppedQueries, NameChecks.publishing, ContainerChecks.resolvers,
         ContainerChecks.shadowedServices,
         one(MachineChecks.checksums), one(ClusterChecks.fullPool), one(ClusterChecks.versions),
-        one(DaemonChecks.recovery), one(MeteredChecks.contact), MeteredChecks.peers,
+        one(DaemonChecks.recovery), one(MeteredChecks.contact), one(MeteredChecks.peers),
         one(GuestChecks.problem), GuestChecks.devices, GuestChecks.addresses, GuestChecks.clients,
         GuestChecks.suspended, GuestChecks.blocked, GuestChecks.forwarding,
     ]

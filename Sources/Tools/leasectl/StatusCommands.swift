@@ -210,8 +210,8 @@ struct ShowStatus: ParsableCommand {
 
             Exits 5 if a fault in Felt or on the machine stops traffic, including DNS, LAN devices and VPN clients. \
             With --all or a machine's name, it exits 5 if a machine that it asks has such a fault, or is running but \
-            does not answer. A machine that is off counts only with --strict. A machine whose version is too old to \
-            report never counts. What --ignore names is still shown, but does not count; -o json lists the codes.
+            does not answer. A machine that is off counts only with --strict. What --ignore names is still shown, but \
+            does not count; -o json lists the codes.
 
             Machines test their paths in turn. A new fault shows within a minute among a few machines, after four \
             minutes among 64, and after 15 on an unused path through NAT. A firewall between a machine and its own \
@@ -324,7 +324,7 @@ struct Events: ParsableCommand {
     }
 }
 
-/// The name of `events --follow` before release 0.3, without the stored events.
+/// Another name of `events --follow`, without the stored events.
 struct Watch: ParsableCommand {
     static let configuration = CommandConfiguration(
         commandName: "watch",

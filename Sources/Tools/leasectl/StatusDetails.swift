@@ -50,7 +50,7 @@ struct StatusDetails {
         guard uplink.contactAnswers == true else {
             return facts + [("Metered", "its contact \(contact) does not answer, and no other does", .bad)]
         }
-        let costly = (uplink.earlierPeers ?? []) + (uplink.peersWithoutWireGuard ?? [])
+        let costly = uplink.peersWithoutWireGuard ?? []
         let rest = costly.isEmpty ? "" : "; the paths to \(costly.listed(3)) cannot be idle, see `leasectl doctor`"
         return facts + [("Metered", "its contact is \(contact)\(rest)", costly.isEmpty ? .good : .doubtful)]
     }

@@ -78,9 +78,11 @@ struct BadValue: Sendable, CustomTestStringConvertible {
         #expect(line.hasPrefix("--subnet-min") && line.contains("10.244.9.0") && line.contains("10.244.3.0"))
     }
 
-    @Test func `a metered machine does not relay on ports of its own`() throws {
-        let line = try refusal(["metered": ["true"], .relayPorts: ["40000-40010"]])
-        #expect(line.hasPrefix("--metered: contradicts --relay-ports"))
+    @Test func `a retired setting is left out, whatever its value, and is never suggested`() throws {
+        let flagged = try configure(["metered": ["true"], "relay-ports": ["8473-8474"]])
+        #expect(flagged.leftOut == ["--relay-ports is left out: it no longer has an effect, so remove it"])
+        #expect(flagged.warnings.isEmpty)
+        #expect(Setting.nearest(to: "relay-port") == nil)
     }
 
     @Test func `an unknown variable is refused, and the error names it`() throws {

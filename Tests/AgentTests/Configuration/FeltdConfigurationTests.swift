@@ -71,7 +71,8 @@ import Testing
         #expect(configuration.request.subnetLength == nil, "what nobody names stays unnamed")
     }
 
-    @Test(arguments: Setting.allCases) func `each setting has an environment variable`(setting: Setting) throws {
+    @Test(arguments: Setting.documented.map(\.setting))
+    func `each setting has an environment variable`(setting: Setting) throws {
         #expect(setting.environmentName == "FELTD_" + setting.rawValue.uppercased().replacing("-", with: "_"))
         let line = try refusal(environment: [setting.environmentName: "\u{1}"])
         #expect(line.hasPrefix("\(setting.environmentName): "))

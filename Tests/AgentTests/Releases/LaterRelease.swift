@@ -61,7 +61,8 @@ enum LaterRelease {
         // VXLAN with VNI 1 and an additional field.
         writer.field(7) { $0.raw([1, 0, 0, 0, 1, 2, 0, 0, 0, 0, UInt8(number), 255]) }
         writer.field(unknown) { $0.raw([UInt8](repeating: 8, count: 300)) }
-        let body = record.encoded() + writer.bytes
+        // The recordings lack the last field, tag 14, as some stored records do.
+        let body = Array(record.encoded().dropLast(4)) + writer.bytes
         return try SignedRecord(body: body, signature: node.sign(body, clusterID: clusterID))
     }
 

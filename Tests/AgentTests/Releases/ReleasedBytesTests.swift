@@ -31,7 +31,7 @@ import Testing
         }
     }
 
-    private func expect(_ message: GossipMessage, _ hexadecimal: String, at place: SourceLocation = #_sourceLocation)
+    private func expect(_ message: GossipMessage?, _ hexadecimal: String, at place: SourceLocation = #_sourceLocation)
         throws
     {
         var reader = ByteReader(try bytes(hexadecimal))
@@ -95,13 +95,8 @@ import Testing
         record.endpoints.append(Endpoint(address: try AnyIPAddress(parsing: "2001:db8::1"), port: 8_474))
         record.tunnels.append(.wireGuard(WireGuardOffer(publicKey: key, port: 51_820)))
         record.tunnels.append(.automatic(requiresEncryption: true))
-        record.isRelay = true
         record.isBehindNAT = true
-        record.provesPaths = true
         record.relaysPackets = true
-        record.reportsStatus = true
-        record.knowsContacts = true
-        record.keepsBudget = true
         record.hasIPv6 = true
         record.linkLocal = try AnyIPAddress(parsing: "fe80::13")
         record.link = NodeLink(
@@ -113,8 +108,6 @@ import Testing
         record.guestMark = 15
         record.instance = try Instance(parsing: "tills")
         record.access = NodeAccess(stamp: stamp, voucher: Voucher(invitation: 16, signature: signature))
-        record.access?.helpsRecovery = true
-        record.access?.knowsContainerRules = true
         record.access?.lacksNames = true
         return record
     }
@@ -123,7 +116,18 @@ import Testing
         #expect(try NodeRecord(encoded: bytes(recordHex)) == recordWithAllTags())
     }
 
+    @Test func `a record is sent as 0.5.1 sends it, apart from the retired tag`() throws {
+        #expect(try recordWithAllTags().encoded() == bytes(recordHex.replacing("0c 0000\n", with: "")))
+    }
+
     // MARK: Messages
+
+    @Test func `a message with a retired number is skipped`() throws {
+        try expect(nil, "34 000f 000000000000000104c00002012119")
+        try expect(nil, "40 000f 000000000000000104c00002012119")
+        try expect(nil, "41 0048 0000000000000001 \(signatureHex)")
+        try expect(nil, "32 0022 00000000000000010000000000000002031112131415161718191a1b1c1d1e1f2001")
+    }
 
     @Test func `the messages of membership keep their values`() throws {
         try expect(
@@ -209,8 +213,6 @@ import Testing
     }
 
     @Test func `the messages of paths keep their values`() throws {
-        try expect(.pathChallenge(number: 1, endpoint: endpoint), "40 000f 000000000000000104c00002012119")
-        try expect(.pathResponse(number: 1, signature: signature), "41 0048 0000000000000001 \(signatureHex)")
         try expect(
             .pathProbe(PathChallenge(number: 1, target: node, sentTo: endpoint, candidates: [endpoint])),
             "42 0027 00000000000000011112131415161718191a1b1c1d1e1f2004c000020121190104c00002012119")
@@ -232,9 +234,6 @@ import Testing
         try expect(.signedCommand(command), "71 0052 040000000000000000010000000000000002 \(signatureHex)")
         try expect(request(.countContainers(subnet)), "32 0016 00000000000000010000000000000002010af4070018")
         try expect(request(.sendPacket(to: subnet.base)), "32 0015 00000000000000010000000000000002020af40700")
-        try expect(
-            request(.path(to: node, relayed: true)),
-            "32 0022 00000000000000010000000000000002031112131415161718191a1b1c1d1e1f2001")
         try expect(request(.reportPathEnd), "32 0011 0000000000000001000000000000000204")
         try expect(request(.avoidPath(seconds: 3)), "32 0013 00000000000000010000000000000002050003")
         try expect(request(.reportStatus), "32 0011 0000000000000001000000000000000206")
@@ -252,7 +251,6 @@ import Testing
             .answer(.outcome(.waits(for: subnet, heldBy: node)), number: 1),
             "31 001e 0000000000000001050af40700181112131415161718191a1b1c1d1e1f20")
         try expect(.answer(.count(2), number: 1), "33 000c 000000000000000100000002")
-        try expect(.answer(.path(endpoint), number: 1), "34 000f 000000000000000104c00002012119")
         try expect(.answer(.status([3, 4]), number: 1), "35 000a 00000000000000010304")
         try expect(.answer(.status([3, 4], ageSeconds: 2), number: 1), "36 000e 0000000000000001000000020304")
     }
@@ -296,8 +294,9 @@ import Testing
     }
 
     @Test func `a status report with each state of a path keeps its values`() throws {
+        // The seventh state is retired.
         let states: [PathFinding.State] = [
-            .unknown, .lan, .direct, .relayed, .idle, .testing, .oldRelease, .filtered, .noOwnAddress, .noAddress,
+            .unknown, .lan, .direct, .relayed, .idle, .testing, .unknown, .filtered, .noOwnAddress, .noAddress,
             .down, .skipped, .unprovenLink, .cannotEncrypt, .noCommonFamily, .notEncrypted, .notOnLink, .noRoute, .nat,
             .noRelay, .noPath, .diverted, .noContact,
         ]

@@ -44,7 +44,7 @@ struct Backlog: Sendable {
     mutating func admit(_ message: GossipMessage, at now: Instant) -> Bool {
         guard let since, now - since >= Self.timeout else { return true }
         switch message {
-        case .joinRequest, .buckets, .want, .indirectPing, .pathProbe, .pathChallenge, .request(.reportPathEnd, _, _):
+        case .joinRequest, .buckets, .want, .indirectPing, .pathProbe, .request(.reportPathEnd, _, _):
             return requests.spend(at: now)
         default: return true
         }

@@ -57,7 +57,7 @@ struct Guardians: Sendable {
     /// - Returns: the members to probe now.
     mutating func advance(_ members: Members, live: [NodeID], _ now: Instant) -> [NodeID] {
         guard let due = nextDeadline, due <= now else { return [] }
-        let candidates = live.filter { members[$0]?.canGuard == true }
+        let candidates = live.filter { members[$0]?.isBehindNAT == false }
         if isBehindNAT { return takeTurn(members, candidates, among: live, now) }
         let hasMembersToGuard = members.all.values.contains(where: \.needsGuardians)
         nextDeadline = hasMembersToGuard ? now + Self.reviewInterval : nil

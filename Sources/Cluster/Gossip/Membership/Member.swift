@@ -22,7 +22,6 @@ package struct Member: Sendable {
     private(set) var isLeftToGuardians = false
     /// When `isLeftToGuardians` was last true.
     private var guardedUntil: Instant?
-    var canGuard = false
     var needsGuardians = false
     /// When the member was last heard or its contact was last seen live. Matters only if it is metered.
     var vouchedAt = Instant.zero
@@ -75,7 +74,6 @@ package struct Member: Sendable {
         endpoint = record.endpoint
         isBehindNAT = record.isBehindNAT
         contact = record.contact
-        canGuard = record.keepsBudget && !record.isBehindNAT
         needsGuardians = record.allowsQuiet && record.isBehindNAT
         vouchedAt = now
     }

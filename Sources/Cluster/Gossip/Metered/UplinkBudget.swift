@@ -62,8 +62,8 @@ struct UplinkBudget: Sendable {
         isMetered: Bool, _ now: Instant
     ) -> Route {
         guard let member = detector.members[peer], member.liveness.isLive else { return .send(request, to: peer) }
-        // The peer's contact. Nil unless the peer is metered, and its contact's release keeps a budget.
-        let contact = member.contact.flatMap { table[$0]?.record.keepsBudget == true ? $0 : nil }
+        // The peer's contact. Nil unless the peer is metered, and its contact is known.
+        let contact = member.contact.flatMap { table[$0] == nil ? nil : $0 }
         let liveContact = contact.flatMap { detector.members[$0]?.liveness.isLive == true ? $0 : nil }
         switch request {
         case .permitTest:
@@ -72,19 +72,17 @@ struct UplinkBudget: Sendable {
             if let liveContact { return .send(request, to: liveContact) }
             return .end(.answered(.permit(member.contact == nil || spendTest(of: peer, now))))
         case .reportStatus where !member.isWatched:
-            let sendsReports = contact != nil && table[peer]?.record.keepsBudget == true
-            let keeper = sendsReports ? liveContact : nil
             if isMetered {
                 if !mayRenewReport(of: peer, among: table.count, now) {
                     return .end(answer(about: peer, now).map(PeerReply.answered) ?? .unanswered)
                 }
-            } else if sendsReports, keeper == nil, let age = reportAge(of: peer, at: now),
+            } else if contact != nil, liveContact == nil, let age = reportAge(of: peer, at: now),
                 contact == nodeID || age < Self.reportLifetime, let answer = answer(about: peer, now)
             {
                 return .end(.answered(answer))
             }
             awaited[number] = peer
-            return keeper.map { .send(.keptReport(of: peer), to: $0) } ?? .send(request, to: peer)
+            return liveContact.map { .send(.keptReport(of: peer), to: $0) } ?? .send(request, to: peer)
         default: return .send(request, to: peer)
         }
     }
@@ -130,7 +128,7 @@ struct UplinkBudget: Sendable {
                 detector.members[node].map { $0.hasPath && !$0.isWatched && $0.contact == nil } ?? false
             }
         }
-        let keepers = nodes.compactMap { table[$0]?.record }.filter(\.keepsBudget).map {
+        let keepers = nodes.compactMap { table[$0]?.record }.map {
             ReportSender.Keeper(node: $0.nodeID, runNonce: $0.version.runNonce)
         }
         return sender.advance(keepers: keepers, &own, now, using: &random)

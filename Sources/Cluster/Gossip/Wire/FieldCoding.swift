@@ -96,13 +96,11 @@ extension ByteReader {
         }
     }
 
-    /// Reads code 1, then the request's values, such as a subnet, an address 4, or a nodeID 16 and whether its packets
-    /// are relayed 1.
+    /// Reads code 1, then the request's values, such as a subnet, an address 4, or a nodeID 16.
     mutating func question() throws(DecodingFailure) -> PeerRequest {
         switch try integer(UInt8.self) {
         case 1: .countContainers(try block())
         case 2: .sendPacket(to: IPv4Address(bits: try integer()))
-        case 3: .path(to: try nodeID(), relayed: try integer(UInt8.self) == 1)
         case 4: .reportPathEnd
         case 5: .avoidPath(seconds: try integer())
         case 6: .reportStatus

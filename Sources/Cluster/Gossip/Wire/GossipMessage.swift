@@ -92,10 +92,6 @@ package enum GossipMessage: Hashable, Sendable {
     case keyRing([UInt8])
     /// The sender announces itself on the local network, to nodes that look for a cluster (--discover).
     case announcement
-    /// The sender sees the receiver's datagrams come from this endpoint, and asks it to prove that it is reached there.
-    case pathChallenge(number: UInt64, endpoint: Endpoint)
-    /// The signature over the number and the endpoint of a `pathChallenge`.
-    case pathResponse(number: UInt64, signature: [UInt8])
     case pathProbe(PathChallenge)
     case pathProof(PathProof)
     case forward(Forwarding)
@@ -124,8 +120,8 @@ extension GossipMessage {
     /// Whether only members may send the message, because it can raise this node's incarnation or cause many datagrams.
     var isForMembers: Bool {
         switch self {
-        case .indirectPing, .buckets, .stale, .absenceQuestion, .absenceReport, .request, .pathChallenge, .pathResponse,
-            .pathProbe, .pathProof, .document, .signedCommand, .knockReport, .roll, .inquiry:
+        case .indirectPing, .buckets, .stale, .absenceQuestion, .absenceReport, .request, .pathProbe, .pathProof,
+            .document, .signedCommand, .knockReport, .roll, .inquiry:
             true
         default: false
         }
@@ -137,8 +133,6 @@ extension GossipMessage {
         switch message {
         case .probe(let probe): self = .pathProbe(probe)
         case .proof(let proof): self = .pathProof(proof)
-        case .challenge(let number, let endpoint): self = .pathChallenge(number: number, endpoint: endpoint)
-        case .response(let number, let signature): self = .pathResponse(number: number, signature: signature)
         }
     }
 
@@ -147,8 +141,6 @@ extension GossipMessage {
         switch self {
         case .pathProbe(let probe): .probe(probe)
         case .pathProof(let proof): .proof(proof)
-        case .pathChallenge(let number, let endpoint): .challenge(number: number, endpoint: endpoint)
-        case .pathResponse(let number, let signature): .response(number: number, signature: signature)
         default: nil
         }
     }

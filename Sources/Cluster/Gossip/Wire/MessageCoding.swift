@@ -7,7 +7,7 @@ internal import Paths
 /// payloads that do not end with a list.
 extension GossipMessage {
     /// The numbers are sent, so they never change. 52, 64, 65 and the code 3 of a question are retired: never reuse
-    /// them, even once their cases are gone.
+    /// them.
     private enum Kind: UInt8 {
         case ping = 1
         case acknowledgement = 2
@@ -33,11 +33,8 @@ extension GossipMessage {
         case commandOutcome = 49
         case question = 50
         case answer = 51
-        case path = 52
         case status = 53
         case keptStatus = 54
-        case pathChallenge = 64
-        case pathResponse = 65
         case pathProbe = 66
         case pathProof = 67
         case forward = 68
@@ -62,12 +59,12 @@ extension GossipMessage {
         switch kind {
         case .ping, .acknowledgement, .indirectPing, .negativeAcknowledgement, .liveness, .joinRequest, .welcome, .view:
             return .pings
-        case .pathChallenge, .pathResponse, .pathProbe, .pathProof, .restOffer: return .paths
-        case .status, .keptStatus, .answer, .path, .command, .commandOutcome, .signedCommand: return .requests
+        case .pathProbe, .pathProof, .restOffer: return .paths
+        case .status, .keptStatus, .answer, .command, .commandOutcome, .signedCommand: return .requests
         case .question:
             var question = ByteReader(payload.dropFirst(16))
             switch try? question.question() {
-            case .reportPathEnd?, .avoidPath?, .path?: return .paths
+            case .reportPathEnd?, .avoidPath?: return .paths
             default: return .requests
             }
         default: return .updates
@@ -116,8 +113,6 @@ extension GossipMessage {
         case .knockReport(let report): (.knockReport, [report])
         case .roll(let roll): (.roll, ([roll.tableHash, roll.liveCount] as [any WireValue]) + roll.bits)
         case .inquiry(let sequence, let subject): (.inquiry, [sequence, subject])
-        case .pathChallenge(let number, let endpoint): (.pathChallenge, [number, endpoint])
-        case .pathResponse(let number, let signature): (.pathResponse, ([number] as [any WireValue]) + signature)
         case .pathProbe(let probe): (probe.offersRest ? .restOffer : .pathProbe, [probe])
         case .pathProof(let proof): (.pathProof, [proof])
         case .forward(let forwarding): (.forward, [forwarding.relay, forwarding.target])
@@ -130,8 +125,6 @@ extension GossipMessage {
             (.question, [number, run, UInt8(2), address.bits])
         case .request(.callPort(let port, let isTCP, let address), let number, let run):
             (.question, [number, run, UInt8(7), port, isTCP, address.bits])
-        case .request(.path(let node, let relayed), let number, let run):
-            (.question, [number, run, UInt8(3), node, relayed])
         case .request(.reportPathEnd, let number, let run): (.question, [number, run, UInt8(4)])
         case .request(.avoidPath(let seconds), let number, let run): (.question, [number, run, UInt8(5), seconds])
         case .request(.reportStatus, let number, let run): (.question, [number, run, UInt8(6)])
@@ -144,7 +137,6 @@ extension GossipMessage {
             (.keptStatus, ([number, age] as [any WireValue]) + bytes)
         case .answer(.outcome(let outcome), let number): (.commandOutcome, [number, outcome])
         case .answer(.count(let count), let number): (.answer, [number, count])
-        case .answer(.path(let endpoint), let number): (.path, [number, endpoint])
         }
     }
 
@@ -253,10 +245,6 @@ extension GossipMessage {
                     tableHash: try reader.integer(), liveCount: try reader.integer(),
                     bits: Array(try reader.slice(reader.remaining))))
         case .inquiry: return .inquiry(sequence: try reader.integer(), subject: try reader.nodeID())
-        case .pathChallenge: return .pathChallenge(number: try reader.integer(), endpoint: try reader.endpoint())
-        case .pathResponse:
-            let number = try reader.integer(UInt64.self)
-            return .pathResponse(number: number, signature: Array(try reader.slice(SignedRecord.signatureLength)))
         case .pathProbe, .restOffer:
             return .pathProbe(
                 PathChallenge(
@@ -288,9 +276,6 @@ extension GossipMessage {
         case .answer:
             let number = try reader.integer(UInt64.self)
             return .answer(.count(try reader.integer()), number: number)
-        case .path:
-            let number = try reader.integer(UInt64.self)
-            return .answer(.path(try reader.endpoint()), number: number)
         case .status:
             let number = try reader.integer(UInt64.self)
             return .answer(.status(Array(try reader.slice(reader.remaining))), number: number)

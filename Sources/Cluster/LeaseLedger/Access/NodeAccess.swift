@@ -4,10 +4,6 @@ package struct NodeAccess: Hashable, Sendable {
     package var stamp: RosterStamp?
     /// The node's proof of invitation. Nil once the admin has listed the node.
     package var voucher: Voucher?
-    /// Whether the node's release hands the roster to a holder of the recovery code, and supports replacing that code.
-    package var helpsRecovery = false
-    /// Whether the node's release applies rules that name a container, both as a sender and as a receiver.
-    package var knowsContainerRules = false
     /// True with --no-names. Rules that name a container then open nothing on this node.
     package var lacksNames = false
     /// Whether the node's kernel has refused the allow rules, so that its containers are cut off.
@@ -78,8 +74,7 @@ extension ByteWriter {
     mutating func access(_ access: NodeAccess) {
         optional(access.stamp) { $0.stamp($1) }
         voucher(access.voucher)
-        var flags: UInt8 = access.helpsRecovery ? 1 : 0
-        if access.knowsContainerRules { flags |= 2 }
+        var flags: UInt8 = access.stamp == nil ? 0 : LastRelease.accessFlags
         if access.lacksNames { flags |= 4 }
         if access.isUnenforced { flags |= 8 }
         if flags != 0 { integer(flags) }
@@ -115,8 +110,6 @@ extension ByteReader {
     mutating func access() throws(DecodingFailure) -> NodeAccess {
         var access = NodeAccess(stamp: try isPresent() ? try stamp() : nil, voucher: try voucher())
         let flags = remaining > 0 ? try integer(UInt8.self) : 0
-        access.helpsRecovery = flags & 1 != 0
-        access.knowsContainerRules = flags & 2 != 0
         access.lacksNames = flags & 4 != 0
         access.isUnenforced = flags & 8 != 0
         return access

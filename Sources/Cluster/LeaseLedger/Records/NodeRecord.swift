@@ -9,7 +9,7 @@ package enum BackendData: Hashable, Sendable {
     /// A backend that this release cannot use, such as a later release's, or the marker of --backend auto.
     case other(BackendKind, [UInt8])
 
-    /// Returns the marker of a node with --backend auto. Earlier releases treat it as an unknown tunnel.
+    /// Returns the marker of a node with --backend auto. It is encoded like a tunnel, but carries nothing.
     package static func automatic(requiresEncryption: Bool) -> BackendData {
         .other(.automatic, [requiresEncryption ? 1 : 0])
     }
@@ -91,19 +91,8 @@ package struct NodeRecord: Hashable, Sendable {
     /// The backends that reach the node's containers: the cluster's backend first, then any others that the node
     /// offers.
     package var tunnels: [BackendData]
-    /// Whether the node relays WireGuard packets through dedicated ports (--relay-ports).
-    package var isRelay = false
-    /// Whether the node's release answers path probes and forwards gossip.
-    package var provesPaths = false
-    /// Whether the node relays WireGuard packets through the gossip port. Requires `provesPaths`.
+    /// Whether the node relays WireGuard packets through the gossip port.
     package var relaysPackets = false
-    /// Whether the node's release answers `leasectl status --all`. Requires `provesPaths`.
-    package var reportsStatus = false
-    /// Whether the node's release supports metered nodes and their contacts. Requires `provesPaths`.
-    package var knowsContacts = false
-    /// Whether the node's release stays within a metered uplink's budget at either end, and supports quiet paths.
-    /// Requires `provesPaths`.
-    package var keepsBudget = false
     /// True if the node runs with --metered.
     package var isMetered = false
     /// The member through which a metered node is reached. Nil while the node has no contact; it then works like any
@@ -117,7 +106,7 @@ package struct NodeRecord: Hashable, Sendable {
     package var hasIPv6 = false
     /// The link-local IPv6 address of the node's underlay, to which plain routes lead. Requires `hasIPv6`.
     package var linkLocal: AnyIPAddress?
-    /// The properties of the node's underlay interface. Nil if the node's release does not publish them.
+    /// The properties of the node's underlay interface. Nil in some stored records.
     package var link: NodeLink?
     /// The host name that resolves to the node's first endpoint, even after its address changes.
     package var publicName: String?
@@ -132,8 +121,7 @@ package struct NodeRecord: Hashable, Sendable {
     package var pin: IPv4Block?
     /// The node's agreement key and the IDs of its cluster keys. Nil if the node does not encrypt.
     package var security: NodeSecurity?
-    /// The node's roster stamp and voucher. Nil if the node cannot be part of a managed cluster: its release is older,
-    /// or its cluster has no keys.
+    /// The node's roster stamp and voucher. Nil if its cluster has no keys, and in some stored records.
     package var access: NodeAccess?
 
     package init(
@@ -196,14 +184,12 @@ package struct NodeRecord: Hashable, Sendable {
     }
 
     /// Whether the node's path to a metered peer can be idle: WireGuard must share gossip's port and its mappings.
-    package var pausesPaths: Bool { knowsContacts && wireGuard?.port == endpoint.port }
+    package var pausesPaths: Bool { wireGuard?.port == endpoint.port }
 
     /// Whether the node can let an unused path through NAT be quiet.
-    package var allowsQuiet: Bool { keepsBudget && pausesPaths && contact == nil }
+    package var allowsQuiet: Bool { pausesPaths && contact == nil }
 
-    package var canBeContact: Bool {
-        knowsContacts && relaysPackets && !isMetered && !isBehindNAT && role != .departed
-    }
+    package var canBeContact: Bool { relaysPackets && !isMetered && !isBehindNAT && role != .departed }
 
     package var claimant: Claimant? { claim.map { Claimant(nodeID: nodeID, claim: $0) } }
 
@@ -224,7 +210,7 @@ package struct NodeLink: Hashable, Sendable {
     /// Whether the node declines plain routes. True with --no-plain-routes, and while some connections cannot take a
     /// plain route.
     package var declinesPlainRoutes: Bool
-    /// The interface's MTU in bytes. Nil if the node's release does not publish it.
+    /// The interface's MTU in bytes. Nil in some stored records.
     package var mtu: UInt16?
 
     package init(

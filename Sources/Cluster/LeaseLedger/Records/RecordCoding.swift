@@ -7,16 +7,15 @@ internal import Addressing
 ///     6 public IP: family 1, address 4|16 · 7 tunnel: backend 1, data [VXLAN: VNI 4, VTEP MAC 6;
 ///     WireGuard: public key 32, port 2; auto: requires encryption 1] ·
 ///     8 claim: subnet 5, class 1, tenure 1, epoch 8 · 9 next claim · 10 pin: subnet 5 ·
-///     11 security: X25519 key 32, ids of cluster keys 4 each · 12 the node is a relay: empty ·
-///     13 the node is behind NAT: empty · 14 the node proves paths: flags 1 (1: it relays packets,
-///     2: it reports its status, 4: it knows contacts, 8: it keeps a metered budget) ·
+///     11 security: X25519 key 32, ids of cluster keys 4 each ·
+///     13 the node is behind NAT: empty · 14 paths: flags 1 (1: it relays packets; 2, 4, 8: see `LastRelease`) ·
 ///     15 its containers have IPv6: empty · 16 link-local address: family 1, address 16 ·
 ///     17 link: flags 1 (1: it has an IPv6 network, 2: no plain routes), hardware address 6 (zero: none),
 ///     [MTU 2] ·
 ///     18 public name 1+n · 19 the node is metered: [its contact 16] · 20 mark of the guests 8 ·
 ///     23 name of the instance 1+n ·
 ///     24 access: present 1 [stamp of the roster 44], present 1 [invitation 4, signature 64],
-///     [flags 1 (1: it helps a recovery, 2: it knows container rules, 4: it lacks names)]
+///     [flags 1 (1, 2: see `LastRelease`; 4: it lacks names; 8: it cannot enforce the rules)]
 ///
 /// A later release can add tags, repeat an endpoint, public IP or tunnel, or append to a value (except to the list of
 /// tag 11). This release skips what it does not know, including addresses of an unknown family, and keeps unknown
@@ -31,7 +30,7 @@ extension NodeRecord {
     /// The largest valid sequence number or epoch. No node can reach it.
     package static let maxCounter: UInt64 = 1 << 48
 
-    /// The numbers are stored and sent, so they never change. 12 is retired: never reuse it, even without its case.
+    /// The numbers are stored and sent, so they never change. 12 is retired: never reuse it.
     private enum Tag: UInt8 {
         case name = 1
         case software = 2
@@ -44,7 +43,6 @@ extension NodeRecord {
         case next = 9
         case pin = 10
         case security = 11
-        case relay = 12
         case behindNAT = 13
         case paths = 14
         case ipv6 = 15
@@ -77,9 +75,8 @@ extension NodeRecord {
         if let pin { write(.pin) { $0.block(pin) } }
         if let security { write(.security) { $0.raw(security.encoded) } }
         if let access { write(.access) { $0.access(access) } }
-        if isRelay { write(.relay) { _ in } }
         if isBehindNAT { write(.behindNAT) { _ in } }
-        if provesPaths { write(.paths) { $0.integer(pathFlags) } }
+        write(.paths) { $0.integer(LastRelease.pathFlags | (relaysPackets ? 1 : 0)) }
         if hasIPv6 { write(.ipv6) { _ in } }
         if let linkLocal { write(.linkLocal) { $0.address(linkLocal) } }
         if let link { write(.link) { $0.link(link) } }
@@ -88,13 +85,6 @@ extension NodeRecord {
         if isMetered { write(.metered) { if let contact { $0.nodeID(contact) } } }
         if guestMark > 0 { write(.guestMark) { $0.integer(guestMark) } }
         return writer.bytes
-    }
-
-    private var pathFlags: UInt8 {
-        let flags: [(isSet: Bool, bit: UInt8)] = [
-            (relaysPackets, 1), (reportsStatus, 2), (knowsContacts, 4), (keepsBudget, 8),
-        ]
-        return flags.reduce(0) { $1.isSet ? $0 | $1.bit : $0 }
     }
 
     package init(encoded body: [UInt8]) throws(DecodingFailure) {
@@ -132,7 +122,6 @@ extension NodeRecord {
             case .pin: pin = try value.block()
             case .security: security = try NodeSecurity(encoded: bytes)
             case .access: access = try value.access()
-            case .relay: isRelay = true
             case .behindNAT: isBehindNAT = true
             case .ipv6: hasIPv6 = true
             case .linkLocal: linkLocal = (try? value.address()).flatMap { $0.v6?.isLinkLocal == true ? $0 : nil }
@@ -141,13 +130,7 @@ extension NodeRecord {
             case .instance:
                 instance = (try? Instance(parsing: value.text(maxBytes: Instance.maxNameLength))) ?? .unnamed
             case .link: link = try? value.link()
-            case .paths:
-                let flags = bytes.first ?? 0
-                provesPaths = true
-                relaysPackets = flags & 1 != 0
-                reportsStatus = flags & 2 != 0
-                knowsContacts = flags & 4 != 0
-                keepsBudget = flags & 8 != 0
+            case .paths: relaysPackets = (bytes.first ?? 0) & 1 != 0
             case .metered:
                 isMetered = true
                 contact = (try? value.nodeID()).flatMap { $0 == nodeID ? nil : $0 }

@@ -62,16 +62,6 @@ final class ConfigurationReader {
         return number
     }
 
-    /// A range of at least two ports.
-    func ports() throws(ConfigurationError) -> ClosedRange<UInt16> {
-        let text = try text()
-        let ends = text.split(separator: "-", omittingEmptySubsequences: false).map { UInt16($0) }
-        guard ends.count == 2, let first = ends[0], let last = ends[1], first > 0, first < last else {
-            throw fail("\(quoted(text)) is not a range of ports; write FIRST-LAST, such as 51900-51999")
-        }
-        return first...last
-    }
-
     func mtu() throws(ConfigurationError) -> Int64 {
         let least = Int64(DataplaneConfiguration.minMTU)
         let text = try text()

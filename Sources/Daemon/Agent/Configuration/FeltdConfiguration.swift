@@ -27,9 +27,6 @@ package struct FeltdConfiguration: Equatable, Sendable {
     package var sharesPort = true
     /// Whether peers that offer no encryption get no route.
     package var requiresEncryption = false
-    /// The UDP ports through which this node passes on packets between nodes that cannot reach each other. Nil: it does
-    /// not.
-    package var relayPorts: ClosedRange<UInt16>?
     /// The UDP port to which clients connect.
     package var clientPort: UInt16 = 8471
     package var relays = true
@@ -91,10 +88,10 @@ package struct FeltdConfiguration: Equatable, Sendable {
     package var logFormat = LogFormat.text
     /// Whether the machine's settings were imported from flannel.
     private var isImported = false
-    /// Wrong settings that an earlier release accepted. A new machine refuses them; an upgrade must not stop one that
-    /// has state.
+    /// Wrong settings that may be stored on a working machine. A new machine refuses them; an upgrade must not stop one
+    /// that has state.
     package var warnings: [ConfigurationError] = []
-    /// A sentence for each key of --net-conf that has no effect.
+    /// A sentence for each retired setting, and each key of --net-conf that has no effect.
     package private(set) var leftOut: [String] = []
 
     /// - Parameters:
@@ -164,6 +161,7 @@ package struct FeltdConfiguration: Equatable, Sendable {
         var objections: [ConfigurationError] = []
         for row in Setting.table {
             guard let named = chosen[row.setting] else { continue }
+            if row.isRetired { leftOut.append("\(named.input) is left out: it no longer has an effect, so remove it") }
             let reader = ConfigurationReader(named: named)
             do { try row.apply(&self, reader) } catch { throw error as? ConfigurationError ?? reader.fail("\(error)") }
             objections += reader.objections
@@ -215,16 +213,6 @@ extension FeltdConfiguration {
             throw ConfigurationError(
                 chosen[.wireguardPort]?.input ?? Setting.wireguardPort.flag,
                 "WireGuard cannot use UDP port \(wireGuardPort), which gossip or VXLAN uses; choose another")
-        }
-        if let relayPorts, let taken = [bindPort, settings.vxlanPort, wireGuardPort].first(where: relayPorts.contains) {
-            throw ConfigurationError(
-                chosen[.relayPorts]?.input ?? Setting.relayPorts.flag,
-                "contains port \(taken), which gossip, VXLAN or WireGuard uses; give other ports")
-        }
-        if isMetered, relayPorts != nil {
-            throw ConfigurationError(
-                chosen["metered"]?.input ?? "--metered",
-                "contradicts --relay-ports, which carries other machines' packets over this uplink; leave one out")
         }
         if requiresEncryption, settings.backend == .alloc {
             throw ConfigurationError(

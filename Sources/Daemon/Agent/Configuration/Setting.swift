@@ -12,6 +12,7 @@ package struct Setting: Hashable, CaseIterable, ExpressibleByStringLiteral, Send
         package let kind: Kind
         package let help: String
         let apply: Apply
+        private(set) var isRetired = false
 
         /// - Parameter apply: parses the value and stores it.
         init(_ setting: Setting, _ kind: Kind, _ help: String, apply: @escaping Apply = { _, _ in }) {
@@ -19,6 +20,13 @@ package struct Setting: Hashable, CaseIterable, ExpressibleByStringLiteral, Send
             self.kind = kind
             self.help = help
             self.apply = apply
+        }
+
+        /// Declares a setting that has no effect and no help. It stays, because feltd does not start with an unknown
+        /// key, variable or flag, and a machine may have stored this one.
+        init(retired setting: Setting, _ kind: Kind) {
+            self.init(setting, kind, "")
+            isRetired = true
         }
 
         init?(named name: some StringProtocol) {
@@ -42,6 +50,9 @@ package struct Setting: Hashable, CaseIterable, ExpressibleByStringLiteral, Send
     package init(stringLiteral name: String) { rawValue = name }
 
     package static var allCases: [Setting] { table.map(\.setting) }
+
+    /// The rows that help and the manual show.
+    package static var documented: [Row] { table.filter { !$0.isRetired } }
 
     package var flag: String { "--\(rawValue)" }
 
@@ -121,7 +132,9 @@ package struct Setting: Hashable, CaseIterable, ExpressibleByStringLiteral, Send
     /// The setting that a misspelt name probably means.
     static func nearest(to name: String) -> Setting? {
         let name = name.prefix(64).lowercased()
-        let distances = allCases.map { (setting: $0, edits: $0.rawValue.difference(from: name).count) }
+        let distances = documented.map {
+            (setting: $0.setting, edits: $0.setting.rawValue.difference(from: name).count)
+        }
         return distances.filter { $0.edits <= 3 }.min { $0.edits < $1.edits }?.setting
     }
 }

@@ -29,11 +29,7 @@ package enum SettingGroup: CaseIterable, Sendable {
                 "iface-regex", "iface-can-reach", .bind, .discover, "no-discover", "join-timeout", .keyFile,
                 .insecure,
             ]
-        case .tunnels:
-            [
-                "mtu", "no-plain-routes", "no-relay", .relayPorts, .wireguardPort,
-                "client-port",
-            ]
+        case .tunnels: ["mtu", "no-plain-routes", "no-relay", .wireguardPort, "client-port"]
         case .vxlan: [.vni, .vxlanPort, .directRouting, "device", "gbp", "learning", "no-udp-checksum"]
         case .firewall:
             [

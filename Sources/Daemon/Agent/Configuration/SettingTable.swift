@@ -77,11 +77,6 @@ extension Setting {
         Row("metered", .flag, "Save mobile data: keep a path open only while containers use it. Implies --no-relay.") {
             $0.isMetered = try $1.flag()
         },
-        Row(
-            .relayPorts, .text("first-last"),
-            "Only for peers that run 0.3.0 of 2026-12-24: relay their encrypted traffic through these UDP ports. Later"
-                + " versions are relayed without this flag."
-        ) { $0.relayPorts = try $1.ports() },
         Row("client-port", .number("port"), "UDP port for the WireGuard apps of `leasectl client` (default: 8471).") {
             $0.clientPort = UInt16(try $1.number(in: 1...65_535))
         },
@@ -197,6 +192,7 @@ extension Setting {
             $0.logLevel = try $1.logLevel()
         },
         Row(.logFormat, .text("format"), "text or json (default: text).") { $0.logFormat = try $1.logFormat() },
+        Row(retired: "relay-ports", .text("first-last")),
     ]
 }
 
@@ -219,7 +215,6 @@ extension Setting {
     package static let directRouting: Setting = "direct-routing"
     package static let wireguardPort: Setting = "wireguard-port"
     package static let requireEncryption: Setting = "require-encryption"
-    package static let relayPorts: Setting = "relay-ports"
     package static let join: Setting = "join"
     package static let bind: Setting = "bind"
     package static let discover: Setting = "discover"

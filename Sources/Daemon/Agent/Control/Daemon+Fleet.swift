@@ -80,10 +80,10 @@ extension Daemon {
 }
 
 extension ClusterView {
-    /// The live peers whose release can report. Suspects come last, because each may hold a place for seconds.
+    /// The live peers. Suspects come last, because each may hold a place for seconds.
     fileprivate var reporters: [NodeID] {
         get throws(ControlError) {
-            let nodes = try ledger.table.all.filter { $0.record.reportsStatus }.map(\.nodeID)
+            let nodes = try ledger.table.all.map(\.nodeID)
             return [MemberLiveness.alive, .suspect].flatMap { state in
                 nodes.filter { gossip.members[$0]?.liveness == state }
             }
@@ -118,7 +118,7 @@ extension ClusterView {
             guard let node = NodeID(hexadecimal: member.nodeID.rawValue), only == nil || node == only else {
                 return nil
             }
-            var row = MachineReport(member, canReport: table[node]?.record.reportsStatus == true)
+            var row = MachineReport(member)
             if node == gossip.nodeID {
                 paths.add(own, by: node, to: &row)
             } else if let answer = answer(node), let report = try? StatusReport(encoded: answer.bytes, nodes: nodes) {

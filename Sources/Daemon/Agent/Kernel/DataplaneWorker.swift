@@ -106,7 +106,6 @@ actor DataplaneWorker {
     func hiddenWireGuardPort(_ configuration: FeltdConfiguration, _ settings: NetworkSettings) -> UInt16? {
         try? openedDriver().hiddenWireGuardPort(of: configuration.instance, behind: configuration.bindPort) { port in
             [configuration.bindPort, settings.vxlanPort].contains(port)
-                || configuration.relayPorts?.contains(port) == true
         }
     }
 

@@ -145,29 +145,6 @@ extension Daemon {
         }
     }
 
-    // MARK: Answers to peers of an earlier release
-
-    /// Where this node reaches another one, for a peer that wants to send WireGuard's packets there. Nil if it has no
-    /// direct path.
-    func tunnelEndpoint(of node: NodeID) async -> Endpoint? {
-        guard let record = gossip.ledger?.table[node]?.record else { return nil }
-        if record.sharesPort, let status = gossip.path(to: node, at: clock.now), status.isProven {
-            return status.path.endpoint
-        }
-        let peers = await context.dataplane.wireGuardPeers(of: context.configuration.instance)
-        let endpoint = peers.first { $0.publicKey == record.wireGuard?.publicKey && $0.lastHandshake != nil }?.endpoint
-        return endpoint?.address.v4?.isLoopback == true ? nil : endpoint
-    }
-
-    /// The port of --relay-ports to which `node` has to send its packets for `peer`. Nil if there is none.
-    func relayEndpoint(for node: NodeID, toReach peer: NodeID) -> Endpoint? {
-        guard let status = gossip.path(to: node, at: clock.now), let address = status.path.endpoint?.address,
-            let own = status.seenAs?.address ?? gossip.ledger?.own.publicIP,
-            let port = context.relay?.port(for: node, at: address, toReach: peer)
-        else { return nil }
-        return Endpoint(address: own, port: port)
-    }
-
     // MARK: Messages for the operator
 
     private func notify(_ kind: EventKind, to node: NodeID, level: Logger.Level, id: String) {

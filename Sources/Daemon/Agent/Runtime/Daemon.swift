@@ -401,8 +401,6 @@ extension Daemon {
             gossip.ledger?.heldClaim.map {
                 .count(TestPacket.call(port, isTCP: isTCP, of: target, from: $0.subnet.testCaller) ? 1 : 0)
             }
-        case .path(let node, relayed: false): await tunnelEndpoint(of: node).map { .path($0) }
-        case .path(let node, relayed: true): relayEndpoint(for: peer, toReach: node).map { .path($0) }
         }
     }
 }

@@ -36,8 +36,6 @@ struct DaemonContext: Sendable {
     let store: StoreWriter
     let dataplane: DataplaneWorker
     let firewall: FirewallWorker
-    /// The relay for other nodes' WireGuard packets. Nil without --relay-ports.
-    let relay: PacketRelay?
     /// The imported flannel leases in the store at the start.
     let flannelLeases: [FlannelLease]
     let transport: Transport

@@ -59,8 +59,7 @@ package struct Launcher: Sendable {
         if let socketFailure { throw socketFailure }
         var session = Session(
             keyFile: keyFile, keyFileError: keyFileError, store: store.writer, worker: worker,
-            firewall: FirewallWorker(configuration),
-            relay: configuration.relayPorts.map { PacketRelay(ports: $0) }, attachment: attachment, state: store.state,
+            firewall: FirewallWorker(configuration), attachment: attachment, state: store.state,
             writeFailure: store.problem)
         let socket = try bind(over: attachment.underlay)
         guard let loop = EventLoop(socket: socket) else { throw StartFailure("no file descriptors are left") }

@@ -19,7 +19,6 @@ struct Session: Sendable {
     let store: StoreWriter
     let worker: DataplaneWorker
     let firewall: FirewallWorker
-    let relay: PacketRelay?
     var attachment: NetworkAttachment
     var state: StoredState
     /// Why the store cannot be written now.
@@ -84,7 +83,7 @@ extension Launcher {
                     keySealing.map { $0.shown(holding: KeyRingState(keys: keyRing.access?.keys) ?? keyRing.state) }
                 }),
             storePath: session.store.path, store: session.store, dataplane: session.worker,
-            firewall: session.firewall, relay: session.relay, flannelLeases: session.state.flannelLeases,
+            firewall: session.firewall, flannelLeases: session.state.flannelLeases,
             transport: Transport(
                 socket: socket, loop: loop, sealer: DatagramSealer(ring: keyRing?.state.ring), log: log),
             services: ServiceManager(), names: NameWorker(configuration),
@@ -220,13 +219,8 @@ extension Launcher {
             record.hasIPv6 = true
             record.linkLocal = session.attachment.linkLocal
         }
-        record.isRelay = session.relay != nil
-        record.provesPaths = true
         record.relaysPackets = configuration.relays && !configuration.isMetered
-        record.reportsStatus = true
         record.instance = configuration.instance
-        record.knowsContacts = true
-        record.keepsBudget = true
         record.isMetered = configuration.isMetered
         record.contact = configuration.isMetered ? previous?.contact : nil
         record.publicName = configuration.publicName

@@ -18,8 +18,8 @@ package struct MachineReport: Codable, Hashable, Sendable {
     package var liveness: Liveness
     /// The member's release.
     package var version: String
-    /// Whether the member's release sends reports.
-    package var canReport: Bool
+    /// Sent only because 0.5.1's clients require the key. It can go with `LastRelease`.
+    private var canReport: Bool? = true
     /// The properties below are nil unless this is true.
     package var answered = false
 
@@ -39,12 +39,11 @@ package struct MachineReport: Codable, Hashable, Sendable {
     /// The version of the member's roster. Nil in an open cluster.
     package var rosterVersion: UInt64?
 
-    package init(_ member: MemberInfo, canReport: Bool) {
+    package init(_ member: MemberInfo) {
         node = member.node
         nodeID = member.nodeID
         liveness = member.liveness
         version = member.version
-        self.canReport = canReport
     }
 
     package var ownProblems: [Problem]? {
@@ -55,6 +54,6 @@ package struct MachineReport: Codable, Hashable, Sendable {
         }
     }
 
-    /// Whether the machine runs and could have answered, but has not.
-    package var isOverdue: Bool { !answered && canReport && liveness.isLive == true }
+    /// Whether the machine runs, but has not answered.
+    package var isOverdue: Bool { !answered && liveness.isLive == true }
 }

@@ -106,7 +106,6 @@ package struct MachineRow: Hashable, Sendable {
         if liveness == .left {
             reasons.append("its feltd was stopped" + (lastSeenSeconds.map { " \(shortAge($0)) ago" } ?? ""))
         }
-        if let report, !report.canReport, liveness.isLive == true { reasons.append("its release cannot report") }
         var parts = problems.filter { !$0.id.explainsSilence }.map(\.words)
         if lacksReport {
             let why = reasons.isEmpty ? "" : " (\(reasons.joined(separator: "; ")))"

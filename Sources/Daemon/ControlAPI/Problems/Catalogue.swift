@@ -449,9 +449,6 @@ extension Problem {
     package static let overBudget = Problem(
         "metered-over-budget", .report(44, .warning), "is metered, and uses more than its budget of 1 MB a day",
         fix: .run("\(.leasectl) status", note: "it names the cause"), hasCheck: false)
-    package static let meteredEarlierRelease = Problem(
-        "metered-earlier-release", .doctor(.harmless),
-        "is metered, and machines with an earlier release keep pinging it", fix: .byHand("upgrade them"))
     package static let meteredPeerBusy = Problem(
         "metered-peer-busy", .doctor(.harmless),
         "is metered, and a peer lacks WireGuard or has `--wireguard-port`, so their path cannot be idle",
@@ -507,7 +504,7 @@ extension Problem {
         .cniPluginMissing, .cniVersion, .cniNoIPTables, .overlapDocker, .overlapPodman, .flannelFile, .flannelDevice,
         .flannelNetwork, .udevMACPolicy, .networkdDevice, .networkdRoutes, .networkManagerDevice, .dhcpcdDevice, .names,
         .namesNoDnsmasq, .namesNotDiverted, .namesUnanswered, .namesNoNameserver, .namesWatcherDown, .namesSkipped,
-        .namesLabelShared, .notSparing, .meteredEarlierRelease, .meteredPeerBusy, .guests, .guestsUnserved,
+        .namesLabelShared, .notSparing, .meteredPeerBusy, .guests, .guestsUnserved,
         .guestSuspended, .clientOutdated, .deviceSilent, .deviceMoved, .deviceUnforwarded, .guestAddressTaken,
         .deviceBlocked, .overBudget,
         .namesServiceShared, .composePoolCovered, .containersDisconnected, .networkMTU, .networkMasquerade,

@@ -93,7 +93,7 @@ extension [Problem] {
     /// The list for the key `problems` and for the metrics.
     package var released: [Problem] { map(\.released).distinct }
 
-    private var distinct: [Problem] {
+    package var distinct: [Problem] {
         var seen: Set<Problem> = []
         return filter { seen.insert($0).inserted }
     }

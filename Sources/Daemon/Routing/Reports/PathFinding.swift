@@ -6,7 +6,7 @@ internal import LeaseLedger
 /// machine, where `PathWords` describes it.
 struct PathFinding: Hashable, Sendable {
     /// The path's state. The raw values are sent in a `StatusReport`, so they never change. 17 is retired: never reuse
-    /// it, even once its case is gone.
+    /// it.
     enum State: UInt8, CaseIterable, Sendable {
         /// A later version has reported a state that this version does not know.
         case unknown = 0
@@ -17,7 +17,6 @@ struct PathFinding: Hashable, Sendable {
 
         // Unproven.
         case testing = 16
-        case oldRelease = 17
         case filtered = 18
         case noOwnAddress = 19
         case noAddress = 20
@@ -45,7 +44,7 @@ struct PathFinding: Hashable, Sendable {
             case .direct: .direct
             case .relayed: .relayed
             case .idle: .idle
-            case .unknown, .testing, .oldRelease, .filtered, .noOwnAddress, .noAddress: .unproven
+            case .unknown, .testing, .filtered, .noOwnAddress, .noAddress: .unproven
             default: .missing
             }
         }

@@ -18,9 +18,7 @@ struct PathVerdict {
 
     var finding: PathFinding {
         var finding = path.isLive ? verdict : found(.down)
-        finding.isFault =
-            finding.state.kind == .missing && finding.state != .down && peer.provesPaths
-            && path.liveness == .alive
+        finding.isFault = finding.state.kind == .missing && finding.state != .down && path.liveness == .alive
         finding.isAcrossNAT = status.isTranslated || relay != nil && (own.isBehindNAT || peer.isBehindNAT)
         guard let route else { return finding }
         finding.tunnel = route.tunnel
@@ -57,12 +55,8 @@ struct PathVerdict {
     private var followsGossip: Bool { planned == nil || route?.isEncrypted == true }
 
     private var relay: NodeID? {
-        guard followsGossip else { return nil }
-        guard let fallback = status.fallback else { return status.detour ?? status.path.relay }
-        // Finds the member whose port (--relay-ports) is the fallback endpoint.
-        return gossip.ledger?.table.all.first {
-            $0.nodeID != peer.nodeID && $0.record.publicIPs.contains(fallback.address)
-        }?.nodeID
+        guard followsGossip, status.fallback == nil else { return nil }
+        return status.detour ?? status.path.relay
     }
 
     private var verdict: PathFinding {
@@ -71,7 +65,6 @@ struct PathVerdict {
         if path.isIdle { return contactDownFinding ?? found(.idle) }
         // No other machine has heard from the peer since the path failed, so it may well be off.
         if status.isOnDemand, status.evidence == .failed { return contactDownFinding ?? found(.down) }
-        guard peer.provesPaths else { return found(.oldRelease) }
         guard peerHoldsSubnet else { return verdictOfGossip }
         guard let route else { return found(.testing) }
         guard plan.canProbe(route) else { return found(own.role == .observer ? .observer : .noOwnAddress) }

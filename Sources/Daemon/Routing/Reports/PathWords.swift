@@ -52,7 +52,6 @@ struct PathWords {
         switch finding.state {
         case .lan, .direct, .relayed, .idle, .unknown: nil
         case .testing: .testing
-        case .oldRelease: .oldRelease
         case .filtered: .filtered
         case .noOwnAddress, .noAddress, .observer: .untestable
         case .down: .down
@@ -74,7 +73,6 @@ struct PathWords {
         case .idle: "one of the two is metered, so the path is set up when a container uses it"
         case .unknown: "a problem that this release does not know"
         case .testing: "it is being tested"
-        case .oldRelease: "its release answers no probes"
         case .filtered:
             "the firewall of \(culprit.name) drops feltd's probes; to have the path tested, admit UDP port "
                 + "\(culprit.record.endpoint.port) within \(network)"

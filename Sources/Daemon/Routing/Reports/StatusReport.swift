@@ -8,14 +8,11 @@ package import LeaseLedger
 /// It holds numbers and no text: an answer is encrypted but not signed, and the operator pastes the advice into a root
 /// shell. The fields are tag 1 · length 2 · value. A later version can add tags, and append to a value or to a path.
 ///
-///     1 state: ready 1, uptime in seconds 4, version of the roster 8 (0: none) · 2 problems: 1 each ·
+///     1 state: ready 1, uptime in seconds 4, version of the roster 8 (0: none) ·
 ///     3 counts of paths: LAN, direct, relayed, unproven, missing, idle, 2 each · 4 omitted paths 2 ·
 ///     5 paths: length of each 1, then for each: the peer's first bytes 8, state 1, side 1 (1: here, 2: there),
 ///     flags 1 (1: fault, 2: encrypted, 4: narrow, 8: across NAT), tunnel 1 (0: none), port 2, MTU 2,
 ///     the relay's first bytes 8 (0: none) · 6 problems: number 2, fails status 1, for each
-///
-/// Version fe849b05 reads only tag 2, and fails `status` for a number that it does not know. That tag therefore holds
-/// only the numbers that it knows. Later versions read tag 6 instead.
 package struct StatusReport: Hashable, Sendable {
     var isReady = false
     var uptimeSeconds: UInt32 = 0
@@ -29,12 +26,10 @@ package struct StatusReport: Hashable, Sendable {
     static let maxPaths = 40
     private static let pathLength: UInt8 = 24
     static let maxProblems = 16
-    private static let lastLegacyProblemNumber: UInt16 = 16
 
-    /// The numbers are sent, so they never change. 2 is retired: never reuse it, even once its case is gone.
+    /// The numbers are sent, so they never change. 2 is retired: never reuse it.
     private enum Tag: UInt8 {
         case state = 1
-        case releasedProblems = 2
         case counts = 3
         case omitted = 4
         case paths = 5
@@ -62,7 +57,6 @@ package struct StatusReport: Hashable, Sendable {
             $0.integer(uptimeSeconds)
             $0.integer(rosterVersion ?? 0)
         }
-        write(.releasedProblems) { $0.raw(legacyProblemNumbers) }
         write(.problems) {
             for problem in sentProblems {
                 $0.integer(problem.number ?? 0)
@@ -92,18 +86,9 @@ package struct StatusReport: Hashable, Sendable {
         return Array((problems.filter(\.failsStatus) + problems.filter { !$0.failsStatus }).prefix(Self.maxProblems))
     }
 
-    /// The problems that fe849b05 knows, and `unknown` if none of them fails `status` although another does.
-    private var legacyProblemNumbers: [UInt8] {
-        var known = sentProblems.released.filter { $0.number ?? .max <= Self.lastLegacyProblemNumber }
-        if problems.contains(where: \.failsStatus), !known.contains(where: \.failsStatus) { known.append(.unknown) }
-        return known.map { UInt8(clamping: $0.number ?? 0) }
-    }
-
     /// Decodes a report. A path to a machine that is not among `nodes` counts as omitted.
     package init(encoded: [UInt8], nodes: NodesByPrefix) throws(DecodingFailure) {
         var reader = ByteReader(encoded)
-        var released: [Problem] = []
-        var exact: [Problem]?
         while reader.remaining > 0 {
             let (tag, bytes) = try reader.field()
             var value = ByteReader(bytes)
@@ -113,9 +98,7 @@ package struct StatusReport: Hashable, Sendable {
                 uptimeSeconds = try value.integer()
                 let version = try value.integer(UInt64.self)
                 rosterVersion = version == 0 ? nil : version
-            case .releasedProblems:
-                released = bytes.prefix(Self.maxProblems).map { Self.problem(UInt16($0), fails: true) }
-            case .problems: exact = try Self.readProblems(&value)
+            case .problems: problems = try Self.readProblems(&value).distinct
             case .counts:
                 for kind in PathInfo.Kind.all where value.remaining > 0 {
                     counts[kind] = Int(try value.integer(UInt16.self))
@@ -125,7 +108,6 @@ package struct StatusReport: Hashable, Sendable {
             case nil: break
             }
         }
-        for problem in exact ?? released where !problems.contains(problem) { problems.append(problem) }
     }
 
     private static func readProblems(_ reader: inout ByteReader) throws(DecodingFailure) -> [Problem] {

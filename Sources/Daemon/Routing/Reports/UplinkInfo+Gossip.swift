@@ -14,30 +14,23 @@ extension UplinkInfo {
         }
         contact = name(node)
         contactAnswers = gossip.isLive(node)
-        let costly = ledger.table.all.map(\.record).filter {
-            !$0.pausesPaths && gossip.isLive($0.nodeID) && gossip.members[$0.nodeID]?.isWatched == false
+        let remote = ledger.table.all.map(\.record).filter {
+            gossip.isLive($0.nodeID) && gossip.members[$0.nodeID]?.isWatched == false
         }
         func names(of records: [NodeRecord]) -> [String]? {
             records.isEmpty ? nil : records.map { name($0.nodeID) }.sorted()
         }
-        earlierPeers = names(of: costly.filter { !$0.knowsContacts })
-        peersWithoutWireGuard = names(of: costly.filter(\.knowsContacts))
+        peersWithoutWireGuard = names(of: remote.filter { !$0.pausesPaths })
         guard let purpose = reading?.excess else { return }
-        let remote = ledger.table.all.map(\.record).filter {
-            gossip.isLive($0.nodeID) && gossip.members[$0.nodeID]?.isWatched == false
-        }
         let inUse = remote.filter { $0.nodeID != node && gossip.worksDirectly($0.nodeID) }
-        excess = explain(purpose, withoutBudget: names(of: remote.filter { !$0.keepsBudget }), inUse: names(of: inUse))
+        excess = explain(purpose, inUse: names(of: inUse))
     }
 
-    /// - Parameter withoutBudget: the peers whose version ignores the budget: it asks this machine directly, or makes
-    ///   others do so.
-    func explain(_ purpose: UplinkPurpose, withoutBudget: [String]?, inUse: [String]?) -> Excess {
+    func explain(_ purpose: UplinkPurpose, inUse: [String]?) -> Excess {
         switch purpose {
         case .updates: return Excess(.updates)
-        case .requests: return withoutBudget.map { Excess(.earlierRelease, machines: $0) } ?? Excess(.requests)
+        case .requests: return Excess(.requests)
         case .pings, .paths:
-            if let earlierPeers { return Excess(.earlierRelease, machines: earlierPeers) }
             if let peersWithoutWireGuard { return Excess(.noWireGuard, machines: peersWithoutWireGuard) }
             return purpose == .pings ? Excess(.reconnection) : Excess(.paths, machines: inUse ?? [])
         }

@@ -24,9 +24,7 @@ package struct KernelInterest: Hashable, Sendable {
         watchesLink = input.configuration.isAutomatic
         guestSubnet = input.guests?.subnet
         networks = input.configuration.networks
-        peers =
-            input.configuration.usesPlainRoutes
-            ? input.peers.map(\.directAddress) + input.peers.compactMap(\.ipv6?.address) : []
+        peers = input.configuration.usesPlainRoutes ? input.peers.map(\.directAddress) : []
         if !peers.isEmpty, input.peers.contains(where: \.involvesIPv6) {
             sources = input.configuration.ownPrefixes.map { $0.base.advanced(by: 1) }
         }

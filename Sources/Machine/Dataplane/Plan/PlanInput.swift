@@ -83,13 +83,13 @@ package struct PlanInput: Hashable, Sendable {
             nodeID: peer.nodeID, subnet: subnet, publicIP: peer.address(seenFrom: underlay), offers: peer.tunnels,
             path: found.path, isLive: found.isLive)
         lease.keepalive = found.keepalive
-        if peer.provesPaths { lease.plainRoute = plainRoute }
+        lease.plainRoute = plainRoute
         if configuration.hasIPv6, peer.hasIPv6 {
             lease.ipv6 = configuration.ipv6Pool?.subnet(beside: subnet).map {
-                PeerLease.IPv6(subnet: $0, address: peer.address(in: .v6), linkLocal: peer.linkLocal)
+                PeerLease.IPv6(subnet: $0, linkLocal: peer.linkLocal)
             }
         }
-        lease.ipv6?.sharesNetwork = own?.sharesIPv6Network(with: peer)
+        lease.ipv6?.sharesNetwork = own?.sharesIPv6Network(with: peer) ?? false
         lease.declinesPlainRoutes = peer.link?.declinesPlainRoutes == true
         lease.linkMTU = peer.link?.mtu.map { UInt32($0) }
         if peer.publicIP != lease.publicIP { lease.underlayFamily = peer.publicIP.family }
@@ -171,11 +171,10 @@ package struct PlanInput: Hashable, Sendable {
 package struct PeerLease: Hashable, Sendable {
     struct IPv6: Hashable, Sendable {
         var subnet: AnyIPBlock
-        /// The machine's own addresses.
-        var address: AnyIPAddress?
+        /// The machine's own address.
         var linkLocal: AnyIPAddress?
-        /// Whether both records put their machines into one IPv6 network. Nil if the peer's release is older.
-        var sharesNetwork: Bool?
+        /// Whether both records put their machines into one IPv6 network.
+        var sharesNetwork = false
     }
 
     package var nodeID: NodeID
@@ -317,10 +316,9 @@ extension NodeRecord {
         publicIPs.first { $0.family == family } ?? endpoints.first { $0.address.family == family }?.address
     }
 
-    /// The same at both ends of a pair. Nil if a record does not say.
-    fileprivate func sharesIPv6Network(with peer: NodeRecord) -> Bool? {
-        guard let link, let theirs = peer.link else { return nil }
-        guard link.hasIPv6Network, theirs.hasIPv6Network, linkLocal != nil, peer.linkLocal != nil,
+    /// The same at both ends of a pair.
+    fileprivate func sharesIPv6Network(with peer: NodeRecord) -> Bool {
+        guard link?.hasIPv6Network == true, peer.link?.hasIPv6Network == true, linkLocal != nil, peer.linkLocal != nil,
             let own = address(in: .v6), let other = peer.address(in: .v6)
         else { return false }
         return AnyIPBlock(containing: own, prefixLength: 64)?.contains(other) == true

@@ -35,8 +35,7 @@ struct PlainRoutes: Tunnel {
         guard evidence.onLink.contains(address) else { return .unusable(.notOnLink(address)) }
         var end = RemoteEnd(offer: offer, address: address, proof: peer.directPath)
         // IPv6 leaves a tunnel only where the link has an IPv6 network. A link-local address outlasts its prefix.
-        let sharesNetwork = peer.ipv6?.sharesNetwork ?? peer.ipv6?.address.map(evidence.onLink.contains)
-        if configuration.lacksCommonDevice || sharesNetwork == true {
+        if configuration.lacksCommonDevice || peer.ipv6?.sharesNetwork == true {
             end.ipv6Gateway = address.family == .v6 ? address : peer.ipv6?.linkLocal
         }
         return switch configuration.triesPlainRoutes ? peer.plainRoute ?? configuration.firstPlainRouteState : .works {
@@ -83,7 +82,7 @@ struct PlainRoutes: Tunnel {
             let addresses = try kernel.withSocket { try $0.allAddresses() }
             evidence.ownGateways = addresses.filter { !$0.isTentative }.map(\.address).filter(gateways.contains)
             evidence.onLink = try kernel.withSocket { socket in
-                try Set(input.peers.map(\.directAddress) + input.peers.compactMap(\.ipv6?.address)).filter {
+                try Set(input.peers.map(\.directAddress)).filter {
                     try socket.lookup($0)?.isDirect(over: input.underlay.interfaceIndex) == true
                 }
             }

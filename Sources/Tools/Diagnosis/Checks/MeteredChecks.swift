@@ -17,8 +17,8 @@ enum MeteredChecks {
             default:
                 .byHand(
                     """
-                    let UDP port \(facts.gossipPort ?? 8_473) reach a machine without --metered and --no-relay that runs \
-                    this release. Behind a port forward, run there: \(facts.upOnAll) --public-ip ADDRESS
+                    let UDP port \(facts.gossipPort ?? 8_473) reach a machine without --metered and --no-relay. \
+                    Behind a port forward, run there: \(facts.upOnAll) --public-ip ADDRESS
                     """)
             }
         return Finding(
@@ -26,23 +26,14 @@ enum MeteredChecks {
             why: "This machine keeps all its paths up, like any other.\(cost(uplink))", fix: fix)
     }
 
-    static func peers(_ facts: Facts) -> [Finding] {
-        guard let uplink = facts.status?.uplink else { return [] }
-        let why =
-            "Each of them costs this metered machine 1 to 30 MB a day, the most in a small cluster.\(cost(uplink))"
-        let earlier = uplink.earlierPeers.map { names in
-            Finding(
-                .meteredEarlierRelease, subject: names[0],
-                what: "machines with an earlier release keep pinging this one: \(names.listed(8))", why: why,
-                fix: .byHand("install this release on \(names.listed(8))"))
-        }
-        let others = uplink.peersWithoutWireGuard.map { names in
-            Finding(
-                .meteredPeerBusy, subject: names[0],
-                what: "paths cannot be idle without WireGuard on gossip's port, which these lack: \(names.listed(8))",
-                why: why, fix: .byHand("start feltd there with --backend wireguard, and without --wireguard-port"))
-        }
-        return [earlier, others].compactMap(\.self)
+    static func peers(_ facts: Facts) -> Finding? {
+        guard let uplink = facts.status?.uplink, let names = uplink.peersWithoutWireGuard else { return nil }
+        return Finding(
+            .meteredPeerBusy, subject: names.first,
+            what: "paths cannot be idle without WireGuard on gossip's port, which these lack: \(names.listed(8))",
+            why:
+                "Each of them costs this metered machine 1 to 30 MB a day, the most in a small cluster.\(cost(uplink))",
+            fix: .byHand("start feltd there with --backend wireguard, and without --wireguard-port"))
     }
 
     private static func cost(_ uplink: UplinkInfo) -> String {

@@ -63,8 +63,8 @@ struct Knocker: Sendable {
         return knock
     }
 
-    /// Returns the knocks that fetch a roster for a recovery. Earlier releases ignore the recovery code's signature,
-    /// but they answer the previous identity.
+    /// Returns the knocks that fetch a roster for a recovery. Members answer the recovery code's signature, and the
+    /// previous identity if they still list it.
     func knocks(recoveringWith seed: [UInt8]) -> [Knock] {
         var own = ownKnock
         own.recoverySignature = crypto.sign(own.recoveryBytes, withSeed: seed)
@@ -88,8 +88,6 @@ struct Knocker: Sendable {
         let known = refusal(at: now)?.reason
         // A member that is behind knows less about the invitation than the others.
         guard known == nil || known == reason || reason != .unknownInvitation else { return false }
-        // A member of an earlier release treats an invitation that needs approval as cancelled.
-        if known == .needsApproval, reason == .cancelled, member != lastRefusal?.by { return false }
         lastRefusal = (reason, member, now)
         return known != reason
     }

@@ -27,8 +27,6 @@ extension AccessInfo {
             row.address = record?.endpoint
             row.liveness = liveness(node)
             if let stamp = record?.access?.stamp, isKnown(stamp) { row.version = stamp.version }
-            let isCovered = roster.rules.contains { $0.to.container != nil && policy.isCovered(node, by: $0) }
-            if isCovered, record?.lacks(\.knowsContainerRules) == true { row.ignoresRules = true }
             if record?.access?.isUnenforced == true { row.unenforced = true }
             machines.append(row)
         }
@@ -49,17 +47,6 @@ extension AccessInfo {
         rules = roster.rules.map {
             Rule(from: policy.name(of: $0.from), to: policy.name(of: $0.to), services: $0.services.map(\.description))
         }
-    }
-}
-
-extension NodeRecord {
-    /// Whether the node's release lacks a feature of managed clusters that 0.4 has.
-    ///
-    /// A record lists these features only once its node has heard of `access enable`. Until then its version decides.
-    package func lacks(_ feature: KeyPath<NodeAccess, Bool>) -> Bool {
-        guard let access else { return true }
-        if access[keyPath: feature] { return false }
-        return access.stamp != nil || ProgramVersion(in: software).map { $0 < ProgramVersion(0, 4) } == true
     }
 }
 

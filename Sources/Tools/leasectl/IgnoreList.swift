@@ -9,6 +9,9 @@ struct IgnoreRule {
     /// The CODE part. Nil matches every problem.
     let code: String?
 
+    /// Codes that no problem has any more. An alert.env may still name them, and a refusal would end all alerts.
+    private static let retiredCodes = ["rules-ignored"]
+
     static var help: ArgumentHelp {
         ArgumentHelp("Ignore MACHINE, MACHINE:CODE or :CODE, such as shop3:down. Repeatable.", valueName: "what")
     }
@@ -21,7 +24,8 @@ struct IgnoreRule {
         func wrong(_ advice: String) -> ControlError { .init(.badRequest, "--ignore \(quoted(text)): \(advice)") }
         guard !(code ?? name).isEmpty else { throw wrong("write MACHINE, MACHINE:CODE or :CODE") }
         let shown = Problem.all.filter { if case .doctor = $0.source { false } else { true } }
-        guard let code, code != ExpectedName.code, !shown.contains(where: { $0.code == code }) else { return }
+        let known = shown.map(\.code) + [ExpectedName.code] + Self.retiredCodes
+        guard let code, !known.contains(code) else { return }
         // doctor has names of its own for some problems.
         let distances = shown.flatMap { problem in
             [problem.name, problem.findingID].map { ($0.difference(from: code.prefix(40)).count, problem.code) }

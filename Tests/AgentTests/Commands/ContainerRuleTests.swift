@@ -164,33 +164,17 @@ import Testing
         #expect(try cluster.view(1).accessStatus?.refusedVersion == nil)
     }
 
-    @Test func `a member that has not yet confirmed access enable is not taken for an old one`() throws {
+    @Test func `a member that has not yet confirmed access enable holds up no rule for a container`() throws {
         let cluster = try OperatedCluster(["home", "vps"])
         cluster.simulation.kill(1, power: false)
         let request = RecoveryRequest(recoveryCode: nil, dryRun: nil)
         try cluster.run { [code = cluster.code] in try AccessOperations(view: $0).enable(request, generated: code) }
         try #require(try cluster.view().gossip.ledger?.table[cluster.id(1)]?.record.access?.stamp == nil)
 
-        let result = try cluster.apply("allow vps site.home tcp/80\nallow home vps any")
-        #expect(!result.notes.joined().contains("upgrade"))
+        #expect(try cluster.apply("allow vps site.home tcp/80\nallow home vps any").changed)
         #expect(try cluster.allow("vps blog.home tcp/80").changed)
-        #expect(try cluster.view().accessInfo.machines.allSatisfy { $0.ignoresRules == nil })
-        #expect(try cluster.view().accessStatus?.unfitForRecovery == nil)
         cluster.start(1)
         #expect(try cluster.roster(1) == cluster.roster())
-    }
-
-    @Test(arguments: [("0.3.0", true), ("0.3.0-dev", true), ("0.4.0", false), ("0.4.1+3.gabc", false), ("1.0", false)])
-    func `until a member has confirmed, its version tells whether it knows rules for containers`(
-        version: String, isOld: Bool
-    ) throws {
-        var record = try #require(try cluster.view().gossip.ledger?.table[cluster.id(1)]?.record)
-        record.software = version
-        #expect(!record.lacks(\.knowsContainerRules))
-        record.access?.knowsContainerRules = false
-        #expect(record.lacks(\.knowsContainerRules))
-        record.access = NodeAccess()
-        #expect(record.lacks(\.knowsContainerRules) == isOld)
     }
 
     @Test func `a container cannot be the sender`() throws {

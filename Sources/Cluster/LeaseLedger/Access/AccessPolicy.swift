@@ -42,11 +42,6 @@ package struct AccessPolicy: Hashable, Sendable {
         Set(rules.compactMap { rule in rule.to.container.flatMap { includes(rule.to.host, node) ? $0 : nil } })
     }
 
-    /// Whether the rule includes the machine as a sender or a receiver.
-    package func isCovered(_ node: NodeID, by rule: AllowRule) -> Bool {
-        includes(rule.from, node) || includes(rule.to.host, node)
-    }
-
     /// Checks that some traffic is allowed or denied as an operator expects, for each pair of machines that its two
     /// parties include.
     /// - Parameter aliases: all names of each address that has the receiving container's name, by machine. A rule for

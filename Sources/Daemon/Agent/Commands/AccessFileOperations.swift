@@ -33,13 +33,9 @@ struct AccessFileOperations: Sendable {
         proposal.result.changed = policy != view.policy(of: old)
         let risks = proposal.result.changed ? risks(from: old, to: new, wanted) : []
         let refusals = request.force == true ? [] : risks.map { "\($0); to go on, add --force" }
-        var faults = failedExpectations(of: wanted, in: new) + refusals.map { (0, ControlError(.conflict, $0)) }
-        let added = Set(wanted.rules.map(\.rule).subtracting(old.rules).map { [$0.from, $0.to] })
-        for (line, rule) in wanted.rules where rule.to.container != nil {
-            let lack = view.lackOfSupport(of: rule, in: new)
-            if let lack, added.contains([rule.from, rule.to]) { faults.append((line, ControlError(.conflict, lack))) }
-            let notes = [lack].compactMap(\.self) + view.notes(onContainerIn: rule, in: new)
-            proposal.result.notes += notes.map { "line \(line): \($0)" }
+        let faults = failedExpectations(of: wanted, in: new) + refusals.map { (0, ControlError(.conflict, $0)) }
+        for (line, rule) in wanted.rules {
+            proposal.result.notes += view.notes(onContainerIn: rule, in: new).map { "line \(line): \($0)" }
         }
         try refuse(faults)
         for (line, traffic, isAllowed) in wanted.expectations {

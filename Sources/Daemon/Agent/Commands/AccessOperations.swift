@@ -206,9 +206,6 @@ struct AccessOperations: Sendable {
         var proposal = try RosterProposal(.groups(node, groups), in: view, dryRun: request.dryRun)
         if !lost.isEmpty { proposal.result.notes.append("it leaves \(lost.joined(separator: ","))") }
         proposal.result.notes += view.notes(onGroups: groups)
-        if let new = proposal.roster {
-            proposal.result.notes += new.rules.compactMap { view.lackOfSupport(of: $0, in: new) }
-        }
         let list = groups.isEmpty ? "no group" : groups.joined(separator: ",")
         proposal.result.message = "\(view.label(of: node)) is in \(list)"
         return proposal.decision
@@ -253,7 +250,6 @@ struct AccessOperations: Sendable {
             result.notes.append("this cluster's backend carries no packets, so no machine enforces the rules")
         }
         if !isRemoval, let roster = proposal.roster {
-            if result.changed { try view.checkSupport(of: rule, in: roster) }
             result.notes += view.notes(onContainerIn: rule, in: roster)
         }
         if isRemoval, let roster = proposal.roster, let others = view.rulesThatOverlap(rule, in: roster) {

@@ -46,9 +46,6 @@ extension ClusterView {
             status.waitingCount = latest.count
         }
         if roster?.isRecoveryLineShown == false { status.lacksRecoveryLine = true }
-        if case let older = membersWithoutRecovery, !older.isEmpty, older.count + 1 == gossip.ledger?.table.count {
-            status.unfitForRecovery = older.map(name).sorted()
-        }
         return status
     }
 

@@ -87,25 +87,6 @@ extension ClusterView {
                 + "or \(exact) for the container")
     }
 
-    /// Refuses a new rule that an earlier release would not follow.
-    /// - Parameter roster: with the rule.
-    func checkSupport(of rule: AllowRule, in roster: Roster) throws(ControlError) {
-        if let lack = lackOfSupport(of: rule, in: roster) { throw ControlError(.conflict, lack) }
-    }
-
-    /// Returns a message that names the machines to upgrade before a rule for a container works. Nil if all machines
-    /// that the rule covers support it.
-    func lackOfSupport(of rule: AllowRule, in roster: Roster) -> String? {
-        guard rule.to.container != nil else { return nil }
-        let policy = policy(of: roster)
-        let older = (gossip.ledger?.table.all.map(\.record) ?? []).filter {
-            $0.lacks(\.knowsContainerRules) && $0.nodeID != nodeID && policy.isCovered($0.nodeID, by: rule)
-        }
-        guard !older.isEmpty else { return nil }
-        return "`\(policy.words(of: rule))` needs release 0.4 at both ends; first upgrade "
-            + older.map(\.name).sorted().listed(8)
-    }
-
     /// Returns notes on effects that may surprise an operator whose rule names a container.
     /// - Parameter roster: with the rule.
     func notes(onContainerIn rule: AllowRule, in roster: Roster) -> [String] {
@@ -196,7 +177,6 @@ extension ClusterView {
         var verdicts: [String: AccessVerdict] = [:]
         for (node, listing) in readings.directory?.listings ?? [:] where node != nodeID {
             guard subnet.map(listing.machine.subnets.contains) ?? true else { continue }
-            guard table[node]?.record.access?.knowsContainerRules == true else { continue }
             let opened = policy.containers(on: node)
             for (address, names) in Self.names(among: listing.entries.filter { !$0.isStale })
             where !names.isDisjoint(with: opened) {

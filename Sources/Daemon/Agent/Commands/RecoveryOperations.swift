@@ -54,13 +54,7 @@ struct RecoveryOperations: Sendable {
                 "this machine stays in \(move.from), where containers run; to move it to \(subnet), run `leasectl reserve "
                     + "self \(subnet) --force`, and restart them")
         }
-        if let newCode {
-            if !result.dryRun { result.recoveryCode = newCode.text }
-            let older = view.membersWithoutRecovery.map(view.name).sorted()
-            if !older.isEmpty {
-                result.notes.append("\(older.listed(8)) will accept the former code too, until upgraded")
-            }
-        }
+        if let newCode, !result.dryRun { result.recoveryCode = newCode.text }
         result.notes.append(
             "check the machines, groups and rules with `leasectl access`: a thief may have changed them")
         proposal.result = result
@@ -162,8 +156,7 @@ extension ClusterView {
                 if usesLocalCopy {
                     "--local: this machine has no copy of the roster; restore the admin's /var/lib/felt, or leave --local out"
                 } else if access.hasWitnesses {
-                    "members answer, but none hands over the roster: check the recovery code for a typing error, and that "
-                        + "`leasectl access` on a member shows no earlier release"
+                    "members answer, but none hands over the roster: check the recovery code for a typing error"
                 } else {
                     "no member has answered; give this machine the former admin's address and open its UDP port, or add "
                         + "a member's address with `feltd up --join`, and try again"
@@ -253,10 +246,4 @@ extension ClusterView {
     }
 
     var recoveryLine: String? { token(withSeed: nil).map(joinCommand) }
-
-    /// The other members whose release hands no roster to a fresh machine, and knows only the first recovery code.
-    var membersWithoutRecovery: [NodeID] {
-        (gossip.ledger?.table.all ?? RecordTable().all).filter { $0.record.lacks(\.helpsRecovery) }.map(\.nodeID)
-            .filter { $0 != gossip.nodeID }
-    }
 }

@@ -36,8 +36,6 @@ package struct AccessInfo: Codable, Hashable, Sendable {
         package var liveness: Liveness?
         /// The version of this generation that the member has stored and applied.
         package var version: UInt64?
-        /// True if a rule for a container covers the machine, and its release does not know such rules.
-        package var ignoresRules: Bool?
         /// True if the machine cannot enforce the allow rules, and has cut its containers off instead.
         package var unenforced: Bool?
         /// The machine's latest attempt to get in. Nil unless it was refused recently.
@@ -150,8 +148,6 @@ package struct AccessStatus: Codable, Hashable, Sendable {
     package var waitingCount: Int?
     /// True until the recovery line has been shown. Set only on the admin.
     package var lacksRecoveryLine: Bool?
-    /// The other members, if all run a release that hands no roster to a fresh machine. Set only on the admin.
-    package var unfitForRecovery: [String]?
 
     package init(admin: String?, version: UInt64?, refusal: String?) {
         self.admin = admin

@@ -42,9 +42,6 @@ package struct Fleet: Sendable {
             var problems = Self.problems(of: row, status: status, withoutPathTo: missing.peers(of: row.nodeID))
             if conflicted.contains(index) { problems.append(.init(.conflict)) }
             if behind.contains(row.nodeID), row.liveness.isLive == true { problems.append(.init(.oldRoster)) }
-            if listed[row.nodeID]?.ignoresRules == true, row.liveness.isLive == true {
-                problems.append(.init(.ignoresRules))
-            }
             rows[index].problems = problems
         }
         faults = missing.faults() + FleetFault.ownProblems(of: rows)

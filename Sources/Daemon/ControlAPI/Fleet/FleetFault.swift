@@ -37,7 +37,7 @@ package struct FleetFault: Hashable, Sendable {
     package static func fix(of problem: Problem, on row: MachineRow) -> Fix? {
         // This machine's doctor finds out whether a silent one is off.
         if row.isSelf || problem == .down { return .doctor }
-        if problem == .ignoresRules || problem == .unencrypted { return problem.fix }
+        if problem == .unencrypted { return problem.fix }
         if problem == .conflict { return row.lease.map { .run("\(.leasectl) explain \($0.subnet)") } }
         return Fix.doctor.on(row.member.map { Fix.Peer($0) } ?? Fix.Peer(node: row.node))
     }
@@ -59,7 +59,7 @@ struct MissingPaths {
     private let explained: Set<NodeIdentifier>
 
     init(among all: [MachineRow]) {
-        // A machine that has left needs no path. Up to 0.4.0, it reports its paths as blocked.
+        // A machine that has left needs no path.
         let rows = all.filter { $0.member?.role != .departed }
         names = Dictionary(rows.map { ($0.nodeID, $0.label) }) { first, _ in first }
         explained = Set(rows.filter { Problem.noPath.follows(from: $0.report?.ownProblems ?? []) }.map(\.nodeID))

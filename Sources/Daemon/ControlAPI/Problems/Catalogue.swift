@@ -60,7 +60,7 @@ extension Problem {
         fix: .byHand("approve it if it is yours"))
     package static let recoveryUnprepared = Problem(
         "recovery-unprepared", .doctor(.harmless), "is the admin, and a fresh machine could not replace it",
-        fix: .byHand("save the recovery line, or upgrade a member"))
+        fix: .byHand("save the recovery line"))
     package static let keyUnknown = Problem(
         "key-unknown", .doctor(.harmless), "receives packets that are encrypted with a key that it lacks",
         fix: .byHand("the log names the sender; give it a token"))
@@ -98,9 +98,6 @@ extension Problem {
     package static let oldRoster = Problem(
         "roster-behind", .peers(.warning), "has not applied the latest groups and rules", fix: .doctor, hasCheck: false
     )
-    package static let ignoresRules = Problem(
-        "rules-ignored", .peers(.failure), "has a release that ignores its rules for containers",
-        fix: .byHand("upgrade it to 0.4"), hasCheck: false)
 
     // MARK: The daemon and its machine
 
@@ -487,7 +484,7 @@ extension Problem {
         .notReady, .noSubnet, .departed, .refused, .banned, .trustsRemoved, .refusesRoster, .alone, .split,
         .accessWaiting,
         .seedsSilent, .gossipVersion, .machineWaiting, .recoveryUnprepared, .keyUnknown, .membersFull, .cloneName,
-        .cloneFingerprint, .poolLow, .poolFull, .versionsDiffer, .conflict, .oldRoster, .ignoresRules, .store,
+        .cloneFingerprint, .poolLow, .poolFull, .versionsDiffer, .conflict, .oldRoster, .store,
         .storeUnreadable, .settingFatal,
         .storeDamaged, .storeSlow, .storeBusy, .settingTolerated, .clockUnset, .programTooOld, .unknown,
         .unknownWarning, .dataplane, .unenforced, .kernelMissing, .kernelStale, .kernelDiffers, .forwarding,

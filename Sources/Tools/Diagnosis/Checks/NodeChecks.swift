@@ -170,21 +170,12 @@ enum DaemonChecks {
     }
 
     static func recovery(_ facts: Facts) -> Finding? {
-        guard let access = facts.status?.access else { return nil }
-        let why =
-            "If this machine is lost, the recovery code works only on another member, where somebody has to log in."
-        if access.lacksRecoveryLine == true {
-            return Finding(
-                .recoveryUnprepared, what: "the recovery line has not been saved", why: why,
-                fix: .run("\(.leasectl) access recovery-line", note: "keep it with the recovery code"))
-        }
-        return access.unfitForRecovery.map { names in
-            Finding(
-                .recoveryUnprepared,
-                what: "all other members run a release that is too old to let a new machine replace this admin",
-                why: why,
-                fix: facts.upgradeFelt(on: facts.members.filter { names.contains($0.node) }))
-        }
+        guard facts.status?.access?.lacksRecoveryLine == true else { return nil }
+        return Finding(
+            .recoveryUnprepared, what: "the recovery line has not been saved",
+            why:
+                "If this machine is lost, the recovery code works only on another member, where somebody has to log in.",
+            fix: .run("\(.leasectl) access recovery-line", note: "keep it with the recovery code"))
     }
 
     static func undoneRemovals(_ facts: Facts) -> [Finding] {

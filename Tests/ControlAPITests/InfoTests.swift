@@ -35,11 +35,6 @@ import Testing
         #expect(try JSONValue(encoding: member).line.contains(#""incarnation":2,"rttMilliseconds":0.25,"version""#))
     }
 
-    @Test func `a data plane without notes, from an older daemon, is decoded`() throws {
-        let line = #"{"inSync":true,"desired":3,"lastRepairSeconds":null,"failures":[],"skipped":[]}"#
-        #expect(try JSONLine.decode(StatusInfo.Dataplane.self, from: line.utf8).notes == nil)
-    }
-
     @Test func `a status has the documented keys, with null for missing values`() throws {
         let status = StatusInfo(
             cluster: "c", node: "n", nodeID: "i", ready: false, lease: nil, backend: "alloc", state: "listening",

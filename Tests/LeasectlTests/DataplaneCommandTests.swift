@@ -6,6 +6,8 @@ import Testing
     private static let dataplane =
         #""result":{"network":"10.244.0.0/16","backend":"vxlan","ownSubnet":"10.244.1.0/24","#
         + #""underlay":{"name":"felt-none1","index":99999,"address":"192.0.2.1","mtu":1500},"#
+        + #""tunnels":[{"kind":"vxlan","title":"VXLAN","device":"felt-none0","port":8472,"mtu":1450,"overhead":50,"#
+        + #""encrypted":false,"steps":["neighbour","fdb"]}],"#
         + #""device":{"name":"felt-none0","vni":1,"port":8472,"mac":"62:77:9a:41:db:05","mtu":1450,"learning":false,"#
         + #""gbp":false,"udpChecksum":true},"address":"10.244.1.0","routes":[{"subnet":"10.244.200.0/24","#
         + #""via":"10.244.200.0","device":"felt-none0","metric":0}],"neighbours":[{"address":"10.244.200.0","#

@@ -30,7 +30,8 @@ import Testing
             ],
             "dataplane": [
                 #""result":{"network":"10.244.0.0/16","backend":"alloc","ownSubnet":null,"underlay":{"name":"lo","index":1,"#
-                    + #""address":"127.0.0.1","mtu":1500},"routes":[],"neighbours":[],"forwarding":[],"skipped":[]}"#
+                    + #""address":"127.0.0.1","mtu":1500},"tunnels":[],"routes":[],"neighbours":[],"forwarding":[],"#
+                    + #""skipped":[]}"#
             ],
             "drain": [
                 #""result":{"operation":"drain","node":"alpha","nodeID":"0123456789abcdef0123456789abcdef","state":"pending","#

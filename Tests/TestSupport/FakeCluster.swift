@@ -71,6 +71,7 @@ package struct FakeCluster: Sendable {
         if isManaged {
             status.access = AccessStatus(admin: name(0), version: 7, refusal: nil)
             status.access?.waiting = [waitingMachine]
+            status.access?.waitingCount = 1
         }
         return status
     }
@@ -188,6 +189,14 @@ package struct FakeCluster: Sendable {
         info.device = .init(
             name: "flannel.1", vni: 1, port: 8_472, mac: mac(0), mtu: 1_450, learning: false, gbp: false,
             udpChecksum: false)
+        info.tunnels = [
+            .init(
+                kind: .vxlan, title: "VXLAN", device: "flannel.1", port: 8_472, mtu: 1_450, overhead: 50,
+                encrypted: false, steps: ["neighbour", "fdb"]),
+            .init(
+                kind: .hostGW, title: "plain routes", device: nil, port: nil, mtu: 1_500, overhead: 0, encrypted: false,
+                steps: ["arp"]),
+        ]
         info.address = "\(subnet(0).base)"
         for index in peers {
             guard index != 3 else {

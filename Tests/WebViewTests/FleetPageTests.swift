@@ -88,7 +88,7 @@ import Testing
     }
 
     @Test(arguments: [
-        (Reports.pending, "Asking the machines"), (.failed(ControlError(.unknownMethod, "no")), "too old to ask"),
+        (Reports.pending, "Asking the machines"),
         (.failed(ControlError(.unavailable, "<busy>")), "could not be asked: &lt;busy&gt;"),
     ])
     func `without reports the other machines are unknown, and the page says why`(reports: Reports, reason: String) {

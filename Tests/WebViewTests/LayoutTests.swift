@@ -75,13 +75,7 @@ import Testing
         #expect(layout.cells[1].claims == [0] && layout.cells[255].claims == [1] && layout.outside == [2])
     }
 
-    @Test func `the network of an older feltd is derived from one of its subnets`() throws {
-        let layout = try #require(pool(255, ["10.244.77.0/24"]))
-        #expect("\(layout.network)" == "10.244.0.0/16" && layout.cells.count == 256)
-        #expect(pool(255, []) == nil)
-        #expect(pool(0, ["10.244.77.0/24"]) == nil)
-        #expect(pool(1 << 24, ["10.244.77.0/24"]) == nil)
-    }
+    @Test func `there is no pool until the network is known`() { #expect(pool(255, ["10.244.77.0/24"]) == nil) }
 
     @Test(
         arguments: [

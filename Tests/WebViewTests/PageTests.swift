@@ -21,7 +21,7 @@ import Testing
         snapshot.access?.machines[12].knock?.reason = Self.hostile
         snapshot.access?.rules = [.init(from: Self.hostile, to: Self.hostile, services: [Self.hostile])]
         snapshot.status?.access?.refusal = Self.hostile
-        snapshot.leases[1].path?.fix = Self.hostile
+        snapshot.leases[1].path?.cure = .run("\(Self.hostile)")
         snapshot.status?.backend = .init(rawValue: Self.hostile)
         snapshot.status?.state = .init(rawValue: Self.hostile)
         snapshot.status?.names?.suffix = Self.hostile

@@ -7,7 +7,7 @@ package struct DataplaneInfo: Codable, Hashable, Sendable {
         package var name: String
         package var index: Int32
         package var address: AnyIPAddress
-        /// The prefix length of `address`. Nil from an older release.
+        /// The prefix length of `address`.
         package var prefixLength: Int?
         package var mtu: UInt32
 
@@ -77,7 +77,7 @@ package struct DataplaneInfo: Codable, Hashable, Sendable {
         package var tos: UInt8?
         /// True for the route that delivers the answers to probes to this machine. Nil for other routes.
         package var local: Bool?
-        /// True for a route that refuses packets with an error. Nil for other routes, and from an older daemon.
+        /// True for a route that refuses packets with an error. Nil for other routes.
         package var unreachable: Bool?
 
         package init(
@@ -172,8 +172,8 @@ package struct DataplaneInfo: Codable, Hashable, Sendable {
     package var backend: BackendName
     @ExplicitNull package var ownSubnet: IPv4Block?
     package var underlay: Underlay
-    /// The node's tunnels. Nil from an older release; see `allTunnels`.
-    package var tunnels: [Tunnel]?
+    /// The node's tunnels, the preferred one last.
+    package var tunnels: [Tunnel] = []
     /// The VXLAN device. Nil unless the backend is vxlan.
     package var device: Device?
     /// The WireGuard device and its peers. Nil if this node does not offer WireGuard.
@@ -198,25 +198,6 @@ package struct DataplaneInfo: Codable, Hashable, Sendable {
         self.underlay = underlay
     }
 
-    /// The node's tunnels, the preferred one last. An older feltd describes only its devices.
-    package var allTunnels: [Tunnel] {
-        if let tunnels { return tunnels }
-        let vxlan = device.map {
-            Tunnel(
-                kind: .vxlan, title: "VXLAN", device: $0.name, port: $0.port, mtu: $0.mtu, overhead: 50,
-                encrypted: false, steps: ["neighbour", "fdb"])
-        }
-        let plain = Tunnel(
-            kind: .hostGW, title: "plain routes", device: nil, port: nil, mtu: underlay.mtu, overhead: 0,
-            encrypted: false, steps: ["arp"])
-        let encrypted = wireGuard.map {
-            Tunnel(
-                kind: .wireGuard, title: "WireGuard", device: $0.name, port: $0.port, mtu: $0.mtu, overhead: 60,
-                encrypted: true, steps: ["handshake"])
-        }
-        return backend == .alloc ? [] : [vxlan, plain, encrypted].compactMap(\.self)
-    }
-
     /// Returns the verdict on traffic to `address` if it has its own, and otherwise to the holder of the lease. Nil in
     /// an open cluster.
     package func access(to owner: LeaseInfo, at address: AnyIPAddress? = nil) -> AccessVerdict? {
@@ -224,7 +205,7 @@ package struct DataplaneInfo: Codable, Hashable, Sendable {
     }
 
     /// Returns the tunnel that carries a route's packets. Nil for a blackhole.
-    package func tunnel(of route: Route) -> Tunnel? { allTunnels.first { $0.device ?? underlay.name == route.device } }
+    package func tunnel(of route: Route) -> Tunnel? { tunnels.first { $0.device ?? underlay.name == route.device } }
 
     /// The route to a subnet, and its tunnel. Nil if there is no path.
     package func path(to subnet: AnyIPBlock) -> (route: Route, tunnel: Tunnel)? {

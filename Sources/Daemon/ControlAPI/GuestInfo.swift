@@ -63,7 +63,7 @@ package struct DeviceInfo: Codable, Hashable, Sendable {
     /// Whether the device comes from a backup that is older than a removal, and is cut off until the operator resumes
     /// it.
     package var suspended = false
-    /// Whether the machine reaches the device. Nil from an older daemon, and in the answer to a change.
+    /// Whether the machine reaches the device. Nil in the answer to a change.
     package var state: DeviceReach?
 
     package init(name: String, address: IPv4Address?, target: IPv4Address, interface: String) {
@@ -208,7 +208,7 @@ package struct ClientChange: Codable, Hashable, Sendable {
         package var allowedIPs: [String]
         /// Where the client asks for Felt's names.
         package var nameServer: String
-        /// Where it sends all queries. Nil without `dns`, and from an older daemon.
+        /// Where it sends all queries. Nil without `dns`.
         package var dns: String?
 
         package init(

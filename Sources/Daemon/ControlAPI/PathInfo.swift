@@ -78,7 +78,7 @@ package struct PathInfo: Codable, Hashable, Sendable {
     package var message: String?
     /// `cure` as root would paste it on the answering machine.
     package var fix: String?
-    /// The fix, in a form that can be adapted to the operator's shell. Nil from an older daemon.
+    /// The fix, in a form that can be adapted to the operator's shell.
     package var cure: Fix?
 
     package init(_ kind: Kind, cause: Cause? = nil, message: String? = nil) {
@@ -88,9 +88,6 @@ package struct PathInfo: Codable, Hashable, Sendable {
     }
 
     package var isProven: Bool { [.lan, .direct, .relayed].contains(kind) }
-
-    /// An older daemon gives only a line of text, which cannot be adapted to the operator's shell.
-    package var anyFix: Fix? { cure ?? fix.map { .run("\($0)", needsRoot: false) } }
 
     /// LAN, direct, via NODE, idle, unproven or none.
     package var words: String { kind == .relayed ? "via \(via ?? "a relay")" : kind.words }
@@ -118,7 +115,7 @@ package struct PathInfo: Codable, Hashable, Sendable {
 package struct PathSummary: Codable, Hashable, Sendable {
     package struct Entry: Codable, Hashable, Sendable {
         package var node: String
-        /// The peer's ID. Nil from an older daemon.
+        /// The peer's ID.
         package var nodeID: NodeIdentifier?
         package var path: PathInfo
 

@@ -101,11 +101,11 @@ package struct StatusInfo: Codable, Hashable, Sendable {
         package var failures: [Note]
         /// Peers left out on purpose, such as one that is not on-link with host-gw.
         package var skipped: [Note]
-        /// Hints about the machine, such as forwarding that is off. Nil from an older daemon.
+        /// Hints about the machine, such as forwarding that is off.
         package var notes: [Note]?
         /// How many subnets of peers are reached without encryption. Nil if this node does not offer WireGuard.
         package var unencrypted: Int?
-        /// A description of which traffic is encrypted. Nil if the node carries none, and from an older daemon.
+        /// A description of which traffic is encrypted. Nil if the node carries none.
         package var encryption: String?
         /// Whether the node chooses a tunnel for each peer (--backend auto).
         package var automatic: Bool?
@@ -169,7 +169,7 @@ package struct StatusInfo: Codable, Hashable, Sendable {
     package var backend: BackendName
     package var state: NodeState
     package var peers: Peers
-    /// The paths to the peers, counted by kind. Nil from an older daemon.
+    /// The paths to the peers, counted by kind.
     package var paths: PathSummary?
     package var pool: Pool
     package var dataplane: Dataplane
@@ -178,7 +178,7 @@ package struct StatusInfo: Codable, Hashable, Sendable {
     package var keys: KeyRingInfo?
     /// The ids of the keys in --key-file that the cluster has never had. Nil if there are none.
     package var unknownKeys: [String]?
-    /// The machines of --join. Nil from an older daemon.
+    /// The machines of --join.
     package var seeds: [HostPort]?
     /// Banned nodes, by name or nodeID.
     package var banned: [String]?
@@ -196,11 +196,11 @@ package struct StatusInfo: Codable, Hashable, Sendable {
     package var namedByHost: Bool?
     /// The address at which other sites call this machine, if it lacks --public-ip and no member is public.
     package var unpublishedAddress: AnyIPAddress?
-    /// feltd's traffic on the uplink, and the state of --metered. Nil from an older daemon.
+    /// feltd's traffic on the uplink, and the state of --metered.
     package var uplink: UplinkInfo?
     /// The machine's LAN devices and clients. Nil without guests.
     package var guests: GuestsInfo?
-    /// The codes of its problems. Nil from an older daemon.
+    /// The codes of its problems.
     package var codes: ProblemList?
     /// The details of `containers-disconnected`, `network-mtu` and `network-masquerade`. Nil without that problem.
     package var disconnectedContainers: ContainerRepair?

@@ -68,7 +68,7 @@ package struct Inspector {
     }
 
     private func localStep(_ found: Route?, _ subnet: AnyIPBlock) -> TraceStep {
-        let overlay = wanted.allTunnels.compactMap(\.device)
+        let overlay = wanted.tunnels.compactMap(\.device)
         let isLocal =
             found.map { route in
                 let entersTunnel =
@@ -250,13 +250,13 @@ package struct Inspector {
 
     /// Every entry that the kernel should hold or does hold. Sorted by kind and object.
     package func rows() throws(NetlinkError) -> [RouteRow] {
-        guard !wanted.allTunnels.isEmpty else { return [] }
+        guard !wanted.tunnels.isEmpty else { return [] }
         return try deviceRows() + addressRows() + routeRows() + entryRows()
     }
 
     private func deviceRows() throws(NetlinkError) -> [RouteRow] {
         var rows: [RouteRow] = []
-        for tunnel in wanted.allTunnels {
+        for tunnel in wanted.tunnels {
             guard let name = tunnel.device else { continue }
             let actual = try link(name)?.summary(linkName: kernel.name)
             rows.append(RouteRow("device", name, node: nil, expected: wanted.summary(of: tunnel), actual: actual))
@@ -271,7 +271,7 @@ package struct Inspector {
 
     /// The devices whose neighbours and forwarding entries Felt keeps.
     private var neighbourDevices: [String] {
-        wanted.allTunnels.filter { $0.steps.contains(TunnelTraits.Step.neighbour.rawValue) }.compactMap(\.device)
+        wanted.tunnels.filter { $0.steps.contains(TunnelTraits.Step.neighbour.rawValue) }.compactMap(\.device)
     }
 
     private func addressRows() throws(NetlinkError) -> [RouteRow] {

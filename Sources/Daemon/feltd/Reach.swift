@@ -63,7 +63,7 @@ struct Reach {
         return lines.joined() + "\n\(subject) idle; `leasectl ping NAME` tests a path."
     }
 
-    private static func fix(of path: PathInfo) -> String? { path.anyFix?.text(for: .ofCaller(instance: .unnamed)) }
+    private static func fix(of path: PathInfo) -> String? { path.cure?.text(for: .ofCaller(instance: .unnamed)) }
 
     /// A machine without containers answers only at its tunnel's address, and with host-gw only at its own.
     private static func answersPing(_ peer: LeaseInfo, delay: Duration) -> Bool {

@@ -20,7 +20,7 @@ struct DeviceTrace {
     let peers: [NodeIdentifier]
     /// The `answerDelay` of the slowest.
     let delay: Duration
-    /// Asks a peer for packets. Returns false if it has sent none, as an earlier release does.
+    /// Asks a peer for packets. Returns false if it has sent none.
     let request: (TestPacketRequest) -> Bool
 
     /// Bounds the trace, which has some KiB for each call.

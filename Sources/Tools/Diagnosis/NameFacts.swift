@@ -47,10 +47,8 @@ extension NameFacts {
 
     private func resolve(oneOf names: [NameInfo], _ host: HostFiles) -> (name: String, failure: Failure)? {
         guard status.diversionProblem == nil, let (name, addresses) = Self.sample(of: names) else { return nil }
-        // A dnsmasq that an earlier release has started passes the second query on to a helper.
         guard let port = status.divertedPort,
-            NameQuery(of: name, to: "127.0.0.1", port: port)?.isAnswered(withOneOf: addresses) == true,
-            NameQuery(.text, of: name, to: "127.0.0.1", port: port)?.answer() != nil
+            NameQuery(of: name, to: "127.0.0.1", port: port)?.isAnswered(withOneOf: addresses) == true
         else { return (name, .unanswered) }
         for server in ResolverSettings(host.text("/etc/resolv.conf") ?? "").servers {
             guard let query = NameQuery(of: name, to: server) else { continue }

@@ -37,7 +37,7 @@ struct PathAdvice {
         case .noRoute?:
             let unit = Instance(ofPeer: peer.instance).unit
             return search(on: peer, at: host, isTraced: false, otherwise: "run there: \(.systemctl) restart \(unit)")
-        default: return path.anyFix ?? .run("\(.leasectl) status")
+        default: return path.cure ?? .run("\(.leasectl) status")
         }
     }
 

@@ -71,9 +71,9 @@ package struct Site: Sendable {
         }
     }
 
-    /// Takes over what a running feltd knows about the live peers. An older one names no time and no address.
+    /// Takes over what a running feltd knows about the live peers.
     mutating func learn(from members: [MemberInfo]) {
-        for member in members where member.liveness == .alive && member.lastSeenSeconds != nil {
+        for member in members where member.liveness == .alive {
             logins.updateValue(member.sshAddress, forKey: member.nodeID)
         }
     }

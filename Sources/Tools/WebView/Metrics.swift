@@ -106,7 +106,7 @@ enum ClusterMetrics {
             fleet.rows.distinct.count { $0.has(.oldRoster) })
         metrics.add(
             "felt_roster_machines_waiting", .gauge, "On the admin: machines that wait for approval.",
-            status.access?.waitingCount ?? status.access?.waiting?.count ?? 0)
+            status.access?.waitingCount ?? 0)
         metrics.add("felt_roster_invitations_open", .gauge, "Invitations that are open.", access.invitations.count)
     }
 

@@ -128,8 +128,7 @@ struct PoolLayout {
 
     /// - Returns: Nil if the network is unknown.
     init?(status: StatusInfo, rows: [MachineRow]) {
-        let blocks = rows.compactMap(\.block)
-        guard let span = Self.span(status.pool, blocks) else { return nil }
+        guard let span = Self.span(status.pool) else { return nil }
         network = span.network
         subnetLength = span.subnetLength
         cellLength = min(subnetLength, network.prefixLength + 10)
@@ -155,22 +154,11 @@ struct PoolLayout {
 
     private typealias Span = (network: IPv4Block, subnetLength: Int, first: IPv4Address, last: IPv4Address)
 
-    /// An older feltd reports only the number of subnets. The network is derived from that and from one of the subnets.
-    private static func span(_ pool: StatusInfo.Pool, _ blocks: [IPv4Block]) -> Span? {
-        if let network = pool.network,
-            let first = pool.first,
-            let last = pool.last, network.contains(first),
+    /// Nil until the machine has joined a cluster.
+    private static func span(_ pool: StatusInfo.Pool) -> Span? {
+        guard let network = pool.network, let first = pool.first, let last = pool.last, network.contains(first),
             network.contains(last), first.prefixLength == last.prefixLength
-        {
-            return (network, first.prefixLength, first.base, last.last)
-        }
-        guard pool.total > 0, pool.total < 1 << 24, let subnet = blocks.first else { return nil }
-        let (length, bits) = (subnet.prefixLength, Int.bitWidth - (pool.total - 1).leadingZeroBitCount)
-        guard length > bits, let network = IPv4Block(containing: subnet.base, prefixLength: length - bits) else {
-            return nil
-        }
-        let size = UInt32(1) << UInt32(32 - length)
-        let isFirstLeftOut = pool.total == 1 << bits - 1
-        return (network, length, network.base.advanced(by: isFirstLeftOut ? size : 0), network.last)
+        else { return nil }
+        return (network, first.prefixLength, first.base, last.last)
     }
 }

@@ -14,10 +14,8 @@ enum VerdictView {
         let machines = fleet.rows.distinct
         let counts = machines.countsByHealth.filter { $0.count > 0 }
         var parts = counts.map { "<span class=\"count\">\($0.health.icon())\($0.count) \($0.health.rawValue)</span>" }
-        if let waiting = status.access?.waiting {
-            parts.append(
-                "<a class=\"count\" href=\"#access\">\(status.access?.waitingCount ?? waiting.count) waiting for approval</a>"
-            )
+        if let count = status.access?.waitingCount {
+            parts.append("<a class=\"count\" href=\"#access\">\(count) waiting for approval</a>")
         }
         let banner = snapshot.problem.map { "<p class=\"banner\">\(sentence($0).html) The rest is shown.</p>" } ?? ""
         // A new revision changes this section, upon which the script reads the names again.
@@ -49,8 +47,6 @@ enum VerdictView {
     private static func freshness(_ reports: Reports, _ machines: [MachineRow]) -> String {
         switch reports {
         case .pending: return "Asking the machines for their reports."
-        case .failed(let error) where error.code == .unknownMethod:
-            return "This machine's feltd is too old to ask the others for their reports. Upgrade it."
         case .failed(let error): return sentence("The machines could not be asked: \(error.message.cut(300))")
         case .answered(_, let seconds):
             let answered = machines.count { $0.report?.answered == true }

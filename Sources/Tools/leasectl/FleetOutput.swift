@@ -92,7 +92,7 @@ struct FleetStatus {
         // The rest of the time is for feltd's own answers.
         let request = FleetRequest(
             node: try node.map { try resolve($0, client) }, timeoutSeconds: options.timeout * 0.8)
-        let reports = try Progress.during("asking the machines") { try ask(client, request) }
+        let reports = try Progress.during("asking the machines") { try client.call(ControlMethods.fleet, request) }
         let status = try client.call(ControlMethods.status)
         let fleet = Fleet(
             status: status, leases: try client.call(ControlMethods.list),
@@ -123,17 +123,6 @@ struct FleetStatus {
         return names.contains(name) || found.count > 1 ? name : found.first ?? name
     }
 
-    private func ask(_ client: ControlClient, _ request: FleetRequest) throws -> [MachineReport] {
-        do throws(ControlClientError) {
-            return try client.call(ControlMethods.fleet, request)
-        } catch {
-            // Swift 6.2 crashes on a `catch` with this pattern.
-            guard case .refused(let refusal) = error, refusal.code == .unknownMethod else { throw error }
-            throw ControlError(
-                .unknownMethod, "the running feltd is too old to ask other machines; restart it after the upgrade")
-        }
-    }
-
     private func text(_ fleet: Fleet, _ status: StatusInfo, _ ignored: IgnoreList, isWide: Bool) -> String {
         let all = rules.isEmpty ? [] : fleet.machineFaults
         let rows = fleet.rows.filter { $0.report != nil }.sorted { ($0.node, $0.nodeID) < ($1.node, $1.nodeID) }
@@ -162,8 +151,7 @@ struct FleetStatus {
             let unheard = all.filter { $0.isOnlyListed && ignored.covers($0) }
             parts.append(unheard.map { "\($0.sentence.shown) (ignored)\n" }.joined())
         }
-        if node == nil, let waiting = status.access?.waiting {
-            let count = status.access?.waitingCount ?? waiting.count
+        if node == nil, let count = status.access?.waitingCount {
             let machines = count == 1 ? "machine waits" : "machines wait"
             parts.append("\(count) refused \(machines) for approval; see `leasectl access`\n")
         }

@@ -48,7 +48,7 @@ extension MachineFault {
         machines.append(peer)
         cause = path.message
         culprit = path.side.map { $0 == .here ? row.nodeID : peer.nodeID }
-        fix = path.anyFix ?? fix
+        fix = path.cure ?? fix
         self.fails = fails
     }
 }

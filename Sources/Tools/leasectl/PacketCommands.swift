@@ -139,7 +139,7 @@ struct Trace: ParsableCommand {
         }
         if let path = trace.path {
             facts.append(("Path", path.details, path.fault ? .bad : path.isProven ? .good : .doubtful))
-            if let fix = path.anyFix, path.cause != .skipped {
+            if let fix = path.cure, path.cause != .skipped {
                 facts.append(("", "do: \(fix.text(for: options.shell))", .plain))
             }
         }

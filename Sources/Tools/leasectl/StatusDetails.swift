@@ -81,9 +81,9 @@ struct StatusDetails {
             let managed = access.admin.map { "managed by \($0), roster version \(access.version ?? 0)" }
             let text = access.refusal == nil ? managed ?? "waiting for the roster" : "refused"
             facts.append(("Access", text, access.refusal == nil ? .plain : .bad))
-            if let waiting = access.waiting {
+            if let waiting = access.waiting, let count = access.waitingCount {
                 let shown = waiting.compactMap(\.address?.description).prefix(3)
-                let rest = (access.waitingCount ?? waiting.count) - shown.count
+                let rest = count - shown.count
                 let places = shown.joined(separator: ", ") + (rest > 0 ? " and \(rest) more" : "")
                 facts.append(("Waiting", "refused machines knock from \(places); see `leasectl access`", .doubtful))
             }

@@ -76,7 +76,7 @@ struct StatusVerdict {
         var entries = faults.prefix(Self.maxPaths).map { fault in
             Entry(
                 text: "No path to \(fault.node): \(fault.path.message ?? "the cause is unknown").", fails: true,
-                fix: isExplained ? nil : fault.path.anyFix ?? .doctor
+                fix: isExplained ? nil : fault.path.cure ?? .doctor
             ).ignored(if: isIgnored(fault))
         }
         if faults.count > Self.maxPaths {

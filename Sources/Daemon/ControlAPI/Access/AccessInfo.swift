@@ -132,7 +132,7 @@ package struct AccessStatus: Codable, Hashable, Sendable {
     package var refusal: String?
     /// The command for the admin, while this node waits with an invitation that needs approval.
     package var approval: String?
-    /// The fix that ends the refusal. Nil from an older daemon.
+    /// The fix that ends the refusal.
     package var cure: Fix?
     /// A member that follows another admin, because access was enabled twice.
     package var rival: String?
@@ -144,7 +144,7 @@ package struct AccessStatus: Codable, Hashable, Sendable {
     package var restored: [NodeIdentifier]?
     /// The latest machines that wait for approval, the latest first. Set only on the admin.
     package var waiting: [AccessInfo.Machine]?
-    /// How many there are in all. Nil from an earlier release.
+    /// How many there are in all.
     package var waitingCount: Int?
     /// True until the recovery line has been shown. Set only on the admin.
     package var lacksRecoveryLine: Bool?

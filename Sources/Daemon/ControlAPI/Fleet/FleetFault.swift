@@ -106,7 +106,7 @@ struct MissingPaths {
             let pairs = pairs.sorted { (name($0.other), $0.other) < (name($1.other), $1.other) }
             return FleetFault(
                 id: .noPath, subject: "\(name(cause.hub)) and \(pairs.map { name($0.other) }.listed(3))",
-                nodeIDs: [cause.hub] + pairs.map(\.other), message: cause.message, cure: pairs.first?.path.anyFix)
+                nodeIDs: [cause.hub] + pairs.map(\.other), message: cause.message, cure: pairs.first?.path.cure)
         }.sorted { (-$0.nodeIDs.count, $0.subject, $0.message) < (-$1.nodeIDs.count, $1.subject, $1.message) }
     }
 

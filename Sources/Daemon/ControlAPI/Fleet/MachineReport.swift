@@ -28,7 +28,7 @@ package struct MachineReport: Codable, Hashable, Sendable {
     package var ready: Bool?
     /// The member's problems by their released names, some of which stand for several codes.
     package private(set) var problems: ProblemList?
-    /// The member's problems by their exact codes. Nil from an older daemon.
+    /// The member's problems by their exact codes.
     package private(set) var codes: ProblemList?
     package var paths: PathSummary?
     /// The member's paths that are relayed, narrow, unproven or missing, the faults first.
@@ -47,7 +47,7 @@ package struct MachineReport: Codable, Hashable, Sendable {
     }
 
     package var ownProblems: [Problem]? {
-        get { (codes ?? problems)?.all }
+        get { codes?.all }
         set {
             codes = newValue.map { ProblemList($0) }
             problems = newValue.map { ProblemList($0.released) }

@@ -48,7 +48,7 @@ struct PlanCollector {
             facts.backend = plan.backend
             facts.hasAllowRules = plan.access != nil
             facts.wireGuardPort = plan.wireGuard?.port
-            facts.tunnels = plan.allTunnels
+            facts.tunnels = plan.tunnels
             facts.underlay = .init(name: plan.underlay.name, mtu: plan.underlay.mtu)
             facts.underlayAddress = plan.underlay.address
             facts.underlayPrefixLength = plan.underlay.prefixLength

@@ -48,8 +48,7 @@ extension GlobalOptions {
         try print(result, names: [secret ?? "\(result.version)"]) { _ in
             var lines = [(result.dryRun ? "would: " : "") + result.message]
             if let listed = result.listed { lines.append("listed: \(listed.joined(separator: ", "))") }
-            // An earlier feltd has no `effects`.
-            let effects = result.effects ?? (result.changes ?? []) + (result.traffic ?? [])
+            let effects = result.effects ?? []
             let calm = result.traffic == [] ? ["nobody gains or loses any traffic"] : []
             lines += Self.section("changes", effects.filter { $0 != result.message } + calm)
             lines += Self.section("since this machine's copy of the roster", result.changesSinceLocalCopy)

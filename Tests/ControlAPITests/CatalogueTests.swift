@@ -78,7 +78,7 @@ import Testing
     private func row(_ problem: Problem) -> String {
         let shell = OperatorShell()
         let fix = [problem.fix.command.map { "`\($0.text(for: shell))`" }, problem.fix.note?.text(for: shell)]
-        let id = problem.hasCheck ? problem.findingID : problem.code
+        let id = problem.hasCheck ? problem.name : problem.code
         let cells = ["`\(id)`", problem.text, fix.compactMap(\.self).joined(separator: "; "), visibility(problem, id)]
         return "| \(cells.joined(separator: " | ")) |"
     }
@@ -86,7 +86,6 @@ import Testing
     private func visibility(_ problem: Problem, _ id: String) -> String {
         if case .doctor(let obstacle) = problem.source { return "no: \(obstacle.rawValue)" }
         let code = problem.code == id ? "" : " as `\(problem.code)`"
-        let group = problem.released == problem ? "" : " (`\(problem.released.code)`)"
-        return (problem.failsStatus ? "fails" : "warns") + code + group
+        return (problem.failsStatus ? "fails" : "warns") + code
     }
 }

@@ -47,12 +47,12 @@ import Testing
     @Test func `faults of the machine, the port and the daemon are distinguished`() throws {
         #expect(try Self.ids { $0.paths = [try Self.path(.alive, answers: false)] }.isEmpty)
         #expect(try Self.ids { $0.paths = [try Self.path(.left, answers: false)] }.isEmpty)
-        #expect(try Self.ids { $0.paths = [try Self.path(.unreachable, answers: false)] } == ["peer-unreachable"])
+        #expect(try Self.ids { $0.paths = [try Self.path(.unreachable, answers: false)] } == ["down"])
         // If the host does not answer at all, no port refuses the datagram. A router reports that the host is
         // unreachable.
         #expect(
             try Self.ids { $0.paths = [try Self.path(.unreachable, answers: false, gossip: .forbidden)] }
-                == ["peer-unreachable"])
+                == ["down"])
         #expect(try Self.ids { $0.paths = [try Self.path(.suspect, answers: true)] } == ["gossip-blocked"])
         #expect(
             try Self.ids { $0.paths = [try Self.path(.unreachable, answers: false, gossip: .closed)] }
@@ -224,7 +224,7 @@ import Testing
         var facts = Facts()
         facts.machine.forwards = false
         let json = String(decoding: try JSONLine.encode(Diagnosis.findings(of: facts)), as: UTF8.self)
-        #expect(json.contains(#""id":"ip-forward""#))
+        #expect(json.contains(#""id":"forwarding-off""#))
         #expect(json.contains(#""code":"forwarding-off""#))
     }
 

@@ -91,7 +91,7 @@ import Testing
 
     @Test func `a machine that is cut off by its own fault advises switching no peer on`() throws {
         let connected = try factsWithSilentPeers()
-        #expect(ids(connected) == ["peer-unreachable", "peer-unreachable"])
+        #expect(ids(connected) == ["down", "down"])
         #expect(warnedMachines(connected) == ["delta"])
 
         var withoutLink = connected
@@ -181,7 +181,7 @@ import Testing
         #expect(ids(try facts(.unreachable) { $0.refusesDatagrams = true }) == ["gossip-blocked"])
         #expect(ids(try facts(.unreachable) { $0.isBeyondLAN = false }) == ["gossip-blocked"])
         #expect(ids(try facts(.unreachable) { $0.gossip = .closed }) == ["peer-daemon-down"])
-        #expect(ids(try facts(.unreachable) { $0.answers = false }) == ["peer-unreachable"])
+        #expect(ids(try facts(.unreachable) { $0.answers = false }) == ["down"])
     }
 
     @Test func `the site is not blamed if another site is heard, or a rule here drops gossip`() throws {

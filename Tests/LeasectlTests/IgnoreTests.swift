@@ -47,8 +47,14 @@ import Testing
         #expect(try rest.replacing(#","ignored":[]"#, with: "") == status("--all -o jsonl").output)
     }
 
+    @Test func `a retired code is accepted, and hides nothing`() throws {
+        let run = try status("--all --strict --ignore :rules-ignored")
+        #expect(run.status == 5)
+        #expect(try run.output == status("--all --strict").output)
+    }
+
     @Test func `an unknown code is refused with the nearest one, and an unknown machine gets a note`() throws {
-        for (typed, advice) in [":dwon": "`down`", "shop2:path-none": "`no-path`", "shop2:": "write MACHINE"] {
+        for (typed, advice) in [":dwon": "`down`", "shop2:path-nat": "`no-path`", "shop2:": "write MACHINE"] {
             let run = try status("--all --ignore \(typed)")
             #expect(run.status == 64)
             #expect(run.errors.contains(advice))

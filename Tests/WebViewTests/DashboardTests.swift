@@ -56,7 +56,7 @@ import Testing
         let lists = text.split(separator: "{problem").dropFirst().map { $0.split(separator: "\"")[1] }
         #expect(!lists.isEmpty)
         for name in lists.flatMap({ $0.split(separator: "|") }) {
-            #expect(Problem.all.released.contains { $0.code == name }, "\(name)")
+            #expect(Problem.all.contains { $0.code == name }, "\(name)")
         }
     }
 }

@@ -63,6 +63,15 @@ import Testing
         #expect(lines.contains { $0.hasPrefix("felt_node_info") && $0.contains(#"backend="auto""#) })
     }
 
+    @Test func `a problem of names or of guests has its exact code`() {
+        var snapshot = Sample.snapshot(size: 1)
+        snapshot.status?.codes = [.namesUnanswered, .guestSuspended]
+        #expect(
+            text(snapshot).filter { $0.hasPrefix("felt_problem{") }.sorted() == [
+                #"felt_problem{problem="guest-suspended"} 1"#, #"felt_problem{problem="names-unanswered"} 1"#,
+            ])
+    }
+
     @Test func `of too many machines those with a problem keep their series`() {
         var snapshot = Sample.snapshot(size: 3)
         snapshot.members += (0..<300).map { Sample.member($0, roundTrip: nil) }

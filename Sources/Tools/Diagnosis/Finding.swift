@@ -19,7 +19,7 @@ package struct Finding: Encodable, Sendable {
     private var fixesByRemedy = false
 
     /// Stable, for scripts.
-    package var id: String { problem.findingID }
+    package var id: String { problem.name }
     package var fix: String { structuredFix.text(for: shell) }
     /// Whether `--fix` repairs it.
     package var fixable: Bool { remedy != nil }

@@ -58,7 +58,7 @@ enum ClusterMetrics {
     }
 
     private static func problems(_ status: StatusInfo, _ metrics: inout MetricsText) {
-        let problems = status.ownProblems.released
+        let problems = status.ownProblems
         metrics.add("felt_problems", .gauge, "How many problems this node has.", problems.count)
         metrics.add(
             "felt_problem", .gauge, "A problem that this node has.", problems.map { ([("problem", $0.code)], "1") })
@@ -87,7 +87,7 @@ enum ClusterMetrics {
             })
         metrics.add(
             "felt_machine_problem", .gauge, "A machine's problem that this node sees.",
-            rows.flatMap { row in row.problems.map(\.id).released.map { (identity(row) + [("problem", $0.code)], "1") }
+            rows.flatMap { row in row.problems.map(\.id).distinct.map { (identity(row) + [("problem", $0.code)], "1") }
             })
         metrics.add(
             "felt_machine_report_age_seconds", .gauge, "The age of the last report from beyond a metered uplink.",

@@ -26,10 +26,8 @@ struct IgnoreRule {
         let shown = Problem.all.filter { if case .doctor = $0.source { false } else { true } }
         let known = shown.map(\.code) + [ExpectedName.code] + Self.retiredCodes
         guard let code, !known.contains(code) else { return }
-        // doctor has names of its own for some problems.
-        let distances = shown.flatMap { problem in
-            [problem.name, problem.findingID].map { ($0.difference(from: code.prefix(40)).count, problem.code) }
-        }
+        // doctor's more exact forms lead to the code that `status` shows.
+        let distances = shown.map { ($0.name.difference(from: code.prefix(40)).count, $0.code) }
         throw wrong("status has no code \(quoted(code)); did you mean `\(distances.min(by: <)?.1 ?? "")`?")
     }
 }

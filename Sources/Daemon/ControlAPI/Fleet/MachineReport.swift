@@ -26,9 +26,9 @@ package struct MachineReport: Codable, Hashable, Sendable {
     /// The report's age. Nil unless the report was kept, to spare a metered uplink.
     package var ageSeconds: Int?
     package var ready: Bool?
-    /// The member's problems by their released names, some of which stand for several codes.
+    /// The member's problems by their codes.
     package private(set) var problems: ProblemList?
-    /// The member's problems by their exact codes.
+    /// The same as `problems`.
     package private(set) var codes: ProblemList?
     package var paths: PathSummary?
     /// The member's paths that are relayed, narrow, unproven or missing, the faults first.
@@ -50,7 +50,7 @@ package struct MachineReport: Codable, Hashable, Sendable {
         get { codes?.all }
         set {
             codes = newValue.map { ProblemList($0) }
-            problems = newValue.map { ProblemList($0.released) }
+            problems = codes
         }
     }
 

@@ -10,23 +10,21 @@ extension Problem {
         causes: [.banned, .departed, .refused, .alone, .trustsRemoved, .store, .unenforced, .dataplane, .noSubnet])
     package static let noSubnet = Problem(
         "no-subnet", .report(2, .failure), "has no subnet", fix: .byHand("reach its cluster, or free a subnet"),
-        causes: [.departed, .refused, .banned, .alone], findingID: "not-ready")
+        causes: [.departed, .refused, .banned, .alone])
     package static let departed = Problem(
         "departed", .report(8, .failure), "has left the cluster",
         fix: .run(
             "\(.leasectl) reserve self any --wait",
-            note: "to return; if it gets another subnet, run `leasectl network RUNTIME`"),
-        findingID: "node-left")
+            note: "to return; if it gets another subnet, run `leasectl network RUNTIME`"))
     package static let refused = Problem(
         "refused", .report(9, .failure), "is refused by the members",
-        fix: .byHand("approve it on the admin, or paste a new invitation"), findingID: "access-refused")
+        fix: .byHand("approve it on the admin, or paste a new invitation"))
     package static let banned = Problem(
         "banned", .report(10, .failure), "is banned",
-        fix: .byHand("if that was a mistake, move its identity away and join with a new token"),
-        findingID: "node-banned")
+        fix: .byHand("if that was a mistake, move its identity away and join with a new token"))
     package static let trustsRemoved = Problem(
         "trusts-removed", .report(11, .failure), "still trusts a removed machine",
-        fix: .byHand("remove it again, or restart feltd"), findingID: "removal-undone")
+        fix: .byHand("remove it again, or restart feltd"))
     package static let refusesRoster = Problem(
         "roster-refused", .report(49, .failure), "ignores the admin's changes, which lack an earlier one",
         fix: .byHand(
@@ -102,8 +100,7 @@ extension Problem {
     // MARK: The daemon and its machine
 
     package static let store = Problem(
-        "store", .report(3, .failure), "cannot write its store", fix: .byHand("free space; remount"),
-        findingID: "store-unwritable")
+        "store", .report(3, .failure), "cannot write its store", fix: .byHand("free space; remount"))
     package static let storeUnreadable = Problem(
         "store-unreadable", .doctor(.harmless), "has a database that is missing or unreadable",
         fix: .byHand("restart feltd: it sets the file aside and learns its peers again"))
@@ -120,7 +117,7 @@ extension Problem {
         fix: .byHand("correct the setting and restart feltd"))
     package static let settingFatal = Problem(
         "setting-fatal", .report(52, .warning), "has a wrong setting that stops feltd at its next start",
-        fix: .byHand("correct the setting and restart feltd"), findingID: "setting-tolerated")
+        fix: .byHand("correct the setting and restart feltd"))
     package static let clockUnset = Problem(
         "clock-unset", .doctor(.harmless), "has a wall clock that is before 2020",
         fix: .run("timedatectl set-ntp true", note: "without Internet: timedatectl set-time 'YYYY-MM-DD HH:MM'"))
@@ -142,10 +139,10 @@ extension Problem {
     package static let dataplane = Problem(
         "dataplane", .report(4, .failure), "cannot set up its routes or firewall",
         fix: .byHand("read the message; remove the device that is in the way; install or upgrade the program"),
-        causes: [.addressLost], findingID: "dataplane-refused")
+        causes: [.addressLost])
     package static let unenforced = Problem(
         "rules-unenforced", .report(5, .failure), "cannot enforce the allow rules",
-        fix: .byHand("install or repair `nft`"), findingID: "access-unenforced")
+        fix: .byHand("install or repair `nft`"))
     package static let kernelMissing = Problem(
         "kernel-missing", .form(of: .dataplane), "lacks an entry in its kernel", fix: .run(.restart))
     package static let kernelStale = Problem(
@@ -154,8 +151,7 @@ extension Problem {
         "kernel-differs", .form(of: .dataplane), "has a wrong entry in its kernel", fix: .run(.restart))
     package static let forwarding = Problem(
         "forwarding-off", .report(14, .failure), "does not forward its containers' packets",
-        fix: .run("\(.up) --forward-containers", note: "without systemd, add the flag where you start feltd"),
-        findingID: "ip-forward")
+        fix: .run("\(.up) --forward-containers", note: "without systemd, add the flag where you start feltd"))
     package static let addressLost = Problem(
         "address-lost", .report(21, .failure), "has lost the address at which the others reach it",
         fix: .byHand("bring its network up again"))
@@ -171,13 +167,13 @@ extension Problem {
     package static let hiddenByRule = Problem(
         "hidden-by-rule", .form(of: .hiddenSubnet), "has a routing rule that leads away from its own containers",
         fix: .byHand("a rule for the cluster's network before it"),
-        causes: [.hiddenSubnet, .forwarding, .containersCut], findingID: "forward-lost")
+        causes: [.hiddenSubnet, .forwarding, .containersCut])
     package static let overlapRoute = Problem(
         "overlap-route", .report(25, .failure), "has a route that hides a part of the cluster's network",
         fix: .byHand("remove it, unless the machine or its containers need it; or move one of the networks"))
     package static let overlapUnused = Problem(
         "overlap-unused", .doctor(.harmless), "has a route to a part of the cluster's network that no peer holds yet",
-        fix: overlapRoute.fix, findingID: "overlap-route")
+        fix: overlapRoute.fix)
     package static let overlapAddress = Problem(
         "overlap-address", .form(of: .overlapRoute), "has an address in the cluster's network",
         fix: .byHand("remove it, unless the machine or its containers need it; or move one of the networks"))
@@ -232,7 +228,7 @@ extension Problem {
 
     package static let noPath = Problem(
         "no-path", .report(7, .failure), "has no path to some machines", fix: .byHand("as feltd says for that path"),
-        causes: [.unenforced, .addressLost, .overlapRoute], findingID: "path-none")
+        causes: [.unenforced, .addressLost, .overlapRoute])
     package static let publicIPMissing = Problem(
         "public-ip-missing", .report(47, .warning), "is called by other sites, but lacks --public-ip",
         fix: .byHand("give it `--public-ip`, with the address or name at which they call it"))
@@ -286,7 +282,7 @@ extension Problem {
         "down", .peers(.warning), "does not answer",
         fix: .byHand(
             "switch it on, or join it at its new address; after three days, doctor also says how to give it up"),
-        causes: [.addressLost], findingID: "peer-unreachable")
+        causes: [.addressLost])
     package static let unanswered = Problem(
         "unanswered", .peers(.failure), "counts as alive, but did not report", fix: .doctor, hasCheck: false)
     package static let daemonDown = Problem(
@@ -397,29 +393,27 @@ extension Problem {
 
     package static let names = Problem(
         "names", .report(6, .warning), "cannot serve all names", fix: .byHand("correct what `leasectl names` reports"),
-        findingID: "names-skipped", hasCheck: false)
+        hasCheck: false)
     package static let namesNoDnsmasq = Problem(
         "names-no-dnsmasq", .report(31, .failure), "has no dnsmasq that can answer for names",
-        fix: .byHand("install or upgrade it, or use `--no-names`"), group: .names)
+        fix: .byHand("install or upgrade it, or use `--no-names`"))
     package static let namesNotDiverted = Problem(
         "names-not-diverted", .report(32, .failure), "cannot lead queries for names to dnsmasq",
-        fix: .byHand("see feltd's log; accept diverted queries in your firewall"), causes: [.namesNoDnsmasq],
-        group: .names)
+        fix: .byHand("see feltd's log; accept diverted queries in your firewall"), causes: [.namesNoDnsmasq])
     package static let namesUnanswered = Problem(
         "names-unanswered", .report(33, .failure), "has a dnsmasq that does not answer for names",
-        fix: .byHand("restart `felt-dns`"), causes: [.namesNoDnsmasq, .namesNotDiverted], group: .names)
+        fix: .byHand("restart `felt-dns`"), causes: [.namesNoDnsmasq, .namesNotDiverted])
     package static let namesNoNameserver = Problem(
         "names-no-nameserver", .report(34, .failure),
         "has no route to any server in resolv.conf, so it sends no query for names",
-        fix: .run("echo nameserver 127.0.0.1 >>/etc/resolv.conf", note: "it must be among the first three"),
-        group: .names)
+        fix: .run("echo nameserver 127.0.0.1 >>/etc/resolv.conf", note: "it must be among the first three"))
     package static let namesWatcherDown = Problem(
         "names-watcher-down", .report(35, .failure),
         "does not publish its containers' names, so rules for them open nothing",
-        fix: .byHand("start `felt-names@RUNTIME`"), group: .names)
+        fix: .byHand("start `felt-names@RUNTIME`"))
     package static let namesSkipped = Problem(
         "names-skipped", .report(36, .failure), "cannot read or write a file with names",
-        fix: .byHand("correct what `leasectl names` reports"), group: .names)
+        fix: .byHand("correct what `leasectl names` reports"))
     package static let namesServiceShared = Problem(
         "names-service-shared", .report(50, .warning),
         "has an allow rule whose name covers a Compose service and a container outside its project",
@@ -457,25 +451,25 @@ extension Problem {
         "guests", .report(16, .warning), "has a problem with its devices or clients", fix: .doctor, hasCheck: false)
     package static let guestsUnserved = Problem(
         "guests-unserved", .report(37, .failure), "cannot serve its devices or clients",
-        fix: .byHand("as the finding says"), group: .guests)
+        fix: .byHand("as the finding says"))
     package static let guestSuspended = Problem(
         "guest-suspended", .report(38, .failure), "has suspended some of its devices or clients after a restore",
-        fix: .byHand("resume or remove them"), group: .guests)
+        fix: .byHand("resume or remove them"))
     package static let clientOutdated = Problem(
         "client-outdated", .report(39, .failure), "has a client that needs a new configuration",
-        fix: .byHand("remove and add the client"), group: .guests)
+        fix: .byHand("remove and add the client"))
     package static let deviceSilent = Problem(
         "device-silent", .report(40, .warning), "has a device that does not answer on its LAN",
         fix: .byHand("turn it on; reserve its address"))
     package static let deviceMoved = Problem(
         "device-moved", .report(41, .failure), "has lost its way to a device",
-        fix: .byHand("add it again"), group: .guests)
+        fix: .byHand("add it again"))
     package static let deviceUnforwarded = Problem(
         "device-unforwarded", .report(42, .failure), "does not forward on the interface of a device",
-        fix: .byHand("turn it on for that interface"), group: .guests)
+        fix: .byHand("turn it on for that interface"))
     package static let guestAddressTaken = Problem(
         "guest-address-taken", .report(43, .failure), "has a container with the address of a device or client",
-        fix: .byHand("`leasectl network`; give it another address"), group: .guests)
+        fix: .byHand("`leasectl network`; give it another address"))
     package static let deviceBlocked = Problem(
         "device-blocked", .doctor(.needsPackets), "has another firewall that drops packets to a device",
         fix: .byHand("accept the connections that feltd translates; it limits them to the device's services"))

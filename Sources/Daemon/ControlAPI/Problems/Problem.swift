@@ -29,7 +29,7 @@ package final class Problem: Sendable {
         case needsRuntime = "it takes the runtime's programs or settings"
     }
 
-    /// Unique among all declarations.
+    /// Unique among all declarations. It is the `id` in doctor's output.
     package let name: String
     package let source: Source
     /// Completes a sentence that begins with the machine's name.
@@ -38,32 +38,20 @@ package final class Problem: Sendable {
     package let fix: Fix
     /// The problems from which this one follows. While a machine has one of them, this one is not shown.
     package let causes: [Problem]
-    /// The `id` in doctor's output.
-    package let findingID: String
     /// Whether doctor has its own check for the problem. Otherwise it only repeats what feltd says.
     package let hasCheck: Bool
-    /// The wider problem that released scripts and earlier releases know in its place.
-    private let group: Problem?
 
-    init(
-        _ name: String, _ source: Source, _ text: String, fix: Fix, causes: [Problem] = [],
-        findingID: String? = nil, hasCheck: Bool = true, group: Problem? = nil
-    ) {
+    init(_ name: String, _ source: Source, _ text: String, fix: Fix, causes: [Problem] = [], hasCheck: Bool = true) {
         self.name = name
         self.source = source
         self.text = text
         self.fix = fix
         self.causes = causes
-        self.findingID = findingID ?? name
         self.hasCheck = hasCheck
-        self.group = group
     }
 
     /// The one name that every view gives the problem.
     package var code: String { if case .form(let problem) = source { problem.code } else { name } }
-
-    /// The problem that is listed in its place in the key `problems` and in the metrics.
-    package var released: Problem { group ?? self }
 
     /// The problem's number in a machine's report. Nil unless feltd reports it.
     package var number: UInt16? { if case .report(let number, _) = source { number } else { nil } }
@@ -89,9 +77,6 @@ extension Problem: Hashable, CustomStringConvertible {
 extension [Problem] {
     /// The distinct problems, leaving out each problem that another problem causes.
     package var roots: [Problem] { distinct.filter { !$0.follows(from: self) } }
-
-    /// The list for the key `problems` and for the metrics.
-    package var released: [Problem] { map(\.released).distinct }
 
     package var distinct: [Problem] {
         var seen: Set<Problem> = []

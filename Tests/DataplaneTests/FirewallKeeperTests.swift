@@ -106,14 +106,6 @@ import Testing
         }
     }
 
-    @Test(arguments: ["10.244.7.0/24", "10.244.7.128/25"])
-    func `a table without comments belongs to the network that its rules name`(subnet: String) throws {
-        try inPrivateNamespace {
-            try shell("nft 'table ip felt { chain forged { iifname eth0 ip saddr \(subnet) drop; }; }'")
-            #expect(try !remove(block("10.245.0.0/16")) && remove(block("10.244.0.0/16")))
-        }
-    }
-
     @Test func `the sets follow thousands of members, and keep unknown ones until the cluster is known`() throws {
         try inPrivateNamespace {
             let own = try configuration(.vxlan)

@@ -34,9 +34,9 @@ import Testing
     @Test func `an identity can take another fingerprint and keeps its key`() throws {
         try file.create(identity)
         let renewed = try #require(Identity(privateKey: identity.privateKey, fingerprint: 7))
-        try file.replace(with: renewed, keepingPrevious: true)
+        try file.replace(with: renewed)
         #expect(try file.read() == renewed)
-        #expect(Files.entries(of: directory.path).sorted() == ["identity", "identity.former"])
+        #expect(Files.entries(of: directory.path) == ["identity"])
     }
 
     @Test func `an unfinished identity left by a crash does not matter`() throws {

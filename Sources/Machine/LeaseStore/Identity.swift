@@ -89,12 +89,7 @@ package struct IdentityFile: Sendable {
     package func create(_ identity: Identity) throws(IdentityError) { try write(identity, replaces: false) }
 
     /// Replaces the fingerprint beside the same key.
-    /// - Parameter keepingPrevious: whether the previous file stays beside it, for an earlier release that would take the
-    ///   new one for that of another machine.
-    package func replace(with identity: Identity, keepingPrevious: Bool) throws(IdentityError) {
-        if keepingPrevious, let previous = try? Files.read(path) { try? Files.write(previous, to: path + ".former") }
-        try write(identity, replaces: true)
-    }
+    package func replace(with identity: Identity) throws(IdentityError) { try write(identity, replaces: true) }
 
     private func write(_ identity: Identity, replaces: Bool) throws(IdentityError) {
         do {

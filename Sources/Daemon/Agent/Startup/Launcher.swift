@@ -273,7 +273,7 @@ extension Launcher {
                     let renewed = Identity(privateKey: stored.privateKey, fingerprint: complete)
                 {
                     // If the disk refuses it, the next start tries again.
-                    try? file.replace(with: renewed, keepingPrevious: isOfRelease02)
+                    try? file.replace(with: renewed)
                 }
                 recognise(identity, in: &session)
                 return identity

@@ -1,4 +1,3 @@
-package import Addressing
 internal import CNetlink
 internal import Glibc
 
@@ -17,7 +16,7 @@ package struct FirewallTable: Hashable, Sendable {
     package struct Rule: Hashable, Sendable {
         package let chain: String
         package let comment: String?
-        /// The rule's expressions, as the kernel encodes them.
+        /// The rule's expressions, as the kernel encodes them. They make a changed rule unequal.
         fileprivate let expressions: [UInt8]
     }
 
@@ -153,35 +152,6 @@ package struct FirewallTable: Hashable, Sendable {
     }
 }
 
-extension FirewallTable.Rule {
-    /// The first IPv4 prefix with which the rule compares an address of the packet.
-    package var firstPrefix: IPv4Block? {
-        expressions.withUnsafeBytes { bytes in
-            // Nil unless the register holds an address.
-            var prefixLength: Int?
-            for (_, expression) in AttributeList(bytes) {
-                guard let data = expression.nested(NFTA_EXPR_DATA.rawValue) else { continue }
-                switch expression.nested(NFTA_EXPR_NAME.rawValue)?.text {
-                case "payload" where data.isIPv4Address:
-                    // nft loads only the whole bytes of a prefix, if it has no others.
-                    prefixLength = data.number(NFTA_PAYLOAD_LEN.rawValue).map { Int($0) * 8 }
-                case "bitwise" where prefixLength != nil:
-                    let mask = data.nested(NFTA_BITWISE_MASK.rawValue, NFTA_DATA_VALUE.rawValue)
-                    prefixLength = mask?.reduce(0) { $0 + $1.nonzeroBitCount }
-                case "cmp":
-                    guard let length = prefixLength.take(), length < 32,
-                        let value = data.nested(NFTA_CMP_DATA.rawValue, NFTA_DATA_VALUE.rawValue)
-                    else { continue }
-                    let bits = (Array(value) + [0, 0, 0, 0]).prefix(4).reduce(0) { $0 << 8 | UInt32($1) }
-                    return IPv4Block(base: IPv4Address(bits: bits), prefixLength: length)
-                default: prefixLength = nil
-                }
-            }
-            return nil
-        }
-    }
-}
-
 extension UnsafeRawBufferPointer {
     /// The value of an attribute among these, by its type and those of the attributes around it.
     func nested(_ path: UInt32...) -> Self? { nested(path) }
@@ -195,11 +165,5 @@ extension UnsafeRawBufferPointer {
         path.reduce(Optional(self)) { bytes, type in
             bytes.flatMap { AttributeList($0).first { UInt32($0.type) == type }?.value }
         }
-    }
-
-    /// Whether the payload expression with these attributes loads IPv4's source or destination.
-    fileprivate var isIPv4Address: Bool {
-        number(NFTA_PAYLOAD_BASE.rawValue) == NFT_PAYLOAD_NETWORK_HEADER.rawValue
-            && [12, 16].contains(number(NFTA_PAYLOAD_OFFSET.rawValue))
     }
 }

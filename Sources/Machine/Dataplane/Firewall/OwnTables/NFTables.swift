@@ -244,10 +244,10 @@ struct TableListing {
         }
     }
 
-    /// The network of one of Felt's tables, or a part of it. Rules of earlier releases have no comments.
+    /// The network of one of Felt's tables, from the comments of its rules.
     var network: IPv4Block? {
         let words = rules.lazy.compactMap(\.comment).flatMap { $0.split(separator: " ") }
-        return words.compactMap { try? IPv4Block(parsing: $0) }.first ?? rules.lazy.compactMap(\.firstPrefix).first
+        return words.compactMap { try? IPv4Block(parsing: $0) }.first
     }
 
     /// Whether the table translates the addresses of devices.

@@ -87,19 +87,6 @@ extension Integration {
             }
         }
 
-        @Test func `only the table of versions names a release by its commit`() throws {
-            let commits = folderNames("\(DocumentationPage.packageFolder)/Tests/Recorded")
-                .filter { $0.count >= 7 && $0.allSatisfy(\.isHexDigit) }.map { $0.prefix(7) }
-            #expect(!commits.isEmpty)
-            let table = try DocumentationPage(topic: "reference/upgrading").rows(under: "Versions")
-            let manual = try DocumentationPage.all().filter { $0.name != "CONTRIBUTING.md" }
-            for commit in commits {
-                #expect(table.contains { $0[2].hasPrefix(commit) }, "the table lacks \(commit)")
-                let places = manual.flatMap { page in page.lines.filter { $0.contains(commit) }.map { _ in page.name } }
-                #expect(places == ["Documentation/reference/upgrading.md"], "\(commit)")
-            }
-        }
-
         @Test func `the index links to every page, and every link between pages has a target`() throws {
             let pages = try DocumentationPage.all()
             let index = try DocumentationPage(topic: "README")

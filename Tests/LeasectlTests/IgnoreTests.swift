@@ -47,7 +47,8 @@ import Testing
         #expect(try rest.replacing(#","ignored":[]"#, with: "") == status("--all -o jsonl").output)
     }
 
-    @Test func `a retired code is accepted, and hides nothing`() throws {
+    @Test mutating func `a retired code is accepted, and hides nothing`() throws {
+        cluster.liveness = [2: .unreachable]
         let run = try status("--all --strict --ignore :rules-ignored")
         #expect(run.status == 5)
         #expect(try run.output == status("--all --strict").output)

@@ -75,9 +75,11 @@ import Testing
     }
 
     @Test(arguments: [false, true])
-    func `an upgrade keeps an earlier release's neighbour, unless its hardware address is known to differ`(
-        isKnown: Bool
-    ) throws {
+    func
+        `a restart keeps a neighbour that publishes no hardware address, unless that has changed`(
+            isKnown: Bool
+        ) throws
+    {
         let peer = candidate(published: nil)
         var proofs = LinkProofs(stored: isKnown ? [node: real] : [:], inherited: [try #require(peer.subnet)])
         _ = proofs.note(.table([address: stranger], on: 2), at: time(1))

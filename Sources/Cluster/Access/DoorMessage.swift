@@ -23,8 +23,8 @@ package enum DoorMessage: Hashable, Sendable {
 /// A machine's public keys and its voucher. A replay gains nothing: the answer is encrypted to the signed agreement
 /// key.
 ///
-/// Fields follow the signature, which earlier releases skip: 1 previous nodeID 16, signature 64 · 2 the recovery code's
-/// signature 64 · 3 cookie 8.
+/// Optional fields follow the signature: 1 previous nodeID 16, signature 64 · 2 the recovery code's signature 64 ·
+/// 3 cookie 8.
 package struct Knock: Hashable, Sendable {
     /// The identity that the sender claims to have had before. The signature only shows who makes the claim.
     struct Previous: Hashable, Sendable {
@@ -116,7 +116,7 @@ package struct Refusal: Hashable, Sendable {
     let stamp: RosterStamp
     let memberKey: [UInt8]
     var signature: [UInt8] = []
-    /// A value that the machine echoes in its next knock to prove its source address. Earlier releases send none.
+    /// A value that the machine echoes in its next knock to prove its source address.
     var cookie: UInt64?
 
     func signedBytes(for node: NodeID) -> [UInt8] {

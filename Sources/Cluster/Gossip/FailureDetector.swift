@@ -13,7 +13,7 @@ internal import Paths
 /// Down members are pinged every few seconds for as long as their records exist. That heals partitions.
 ///
 /// The `PathTable` knows how members are reached. If it has no path to a member behind NAT, that member is pinged
-/// through its *fixed helpers*: three members to which a node behind NAT sends regularly, in every release.
+/// through its *fixed helpers*: three members to which a node behind NAT sends regularly.
 ///
 /// If a path's policy says so, the member is not probed in its turn, and its `Guardians` judge its liveness.
 ///

@@ -1,8 +1,7 @@
 package import Addressing
 package import LeaseLedger
 
-/// The names of the machines themselves. Every machine derives them from the records, so earlier releases have names,
-/// too.
+/// The names of the machines themselves. Every machine derives them from the records.
 package struct MachineNames: Equatable, Sendable {
     private struct Entry: Equatable, Sendable {
         let node: NodeID

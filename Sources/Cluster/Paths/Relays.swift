@@ -36,7 +36,7 @@ struct Relays: Sendable {
         return ranked.sorted { $0.order < $1.order }.map(\.member)
     }
 
-    /// The members in an order on which both nodes of the pair agree, in every release.
+    /// The members in an order on which both nodes of the pair agree.
     func sorted(_ members: [NodeID], for node: NodeID) -> [NodeID] {
         members.sorted { spread($0, for: node) < spread($1, for: node) }
     }

@@ -223,7 +223,7 @@ package struct ExplicitNull<Value: Codable & Hashable & Sendable>: Codable, Hash
 }
 
 extension KeyedDecodingContainer {
-    /// Used by synthesised decoding. An older daemon may leave the key out.
+    /// Used by synthesised decoding. A daemon of another release may leave the key out.
     package func decode<Value>(
         _ type: ExplicitNull<Value>.Type, forKey key: Key
     ) throws -> ExplicitNull<Value> {

@@ -267,7 +267,7 @@ package struct MemberInfo: Codable, Hashable, Sendable {
     package var dnsNote: String?
     /// An address at which the answering node reaches the machine itself. Nil if none is known to work.
     package var sshAddress: AnyIPAddress?
-    /// The machine's --instance for this network. Nil without one, and if its release does not say.
+    /// The machine's --instance for this network. Nil without one.
     package var instance: String?
     /// The age of the last report that feltd has of the machine. Nil unless a metered uplink lies between the two.
     package var reportAgeSeconds: Int?

@@ -35,7 +35,7 @@ struct Up: AsyncParsableCommand {
         }
         let (files, given) = (ServiceFiles(), request.given)
         let settings = try Self.settings(request, besides: files)
-        // Only values that an earlier release has stored are tolerated.
+        // Only stored values are tolerated.
         if let typed = settings.warnings.first(where: { given.keys.map(\.flag).contains($0.input) }) { throw typed }
         let newcomer = Newcomer(settings, given: given, showsToken: !request.printsJSON)
         let hasService = SystemdService.isInstalled

@@ -6,8 +6,6 @@ package import POSIX
 ///
 ///     open cluster:     "FLKR" · format 1
 ///     managed cluster:  "FLKR" · format 2 · length 4 · `AccessState`
-///
-/// Earlier releases refuse format 2. They would gossip under the door key, which removed machines know.
 package enum KeysFile {
     private static let magic = Array("FLKR".utf8)
 

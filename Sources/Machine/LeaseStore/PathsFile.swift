@@ -6,7 +6,7 @@ internal import POSIX
 /// One line for each peer: nodeID, address and port. Each path is proven again, so a lost file or line only costs time.
 ///
 /// A line of nodeID, "link" and a hardware address names a neighbour whose record does not. A line of "port", an
-/// address, its port and a source port names a moved flow. Earlier releases skip both.
+/// address, its port and a source port names a moved flow.
 package struct PathsFile: Sendable {
     let path: String
 

@@ -40,7 +40,7 @@ func tooltip(_ text: String?) -> String { text.map { " title=\"\($0.cut(300).htm
 /// A name or an address that one click selects as a whole.
 func copyable(_ text: String) -> String { "<span class=\"copy\">\(text.html)</span>" }
 
-/// The number of a version without its build: 0.4.1 for 0.4.1~git20270102.2302.a3caf28.
+/// The number of a version without its build: 0.6.0 for 0.6.0~git20270105.2302.a3caf28.
 func shortVersion(_ version: String) -> String { String(version.prefix { $0 != "~" }).cut(16) }
 
 /// The head of a table.

@@ -262,7 +262,7 @@ extension GlobalOptions {
 }
 
 extension KeyRingInfo {
-    /// The live nodes whose release rotates keys.
+    /// The live nodes that publish their keys.
     fileprivate var live: [Node] { nodes.filter { $0.liveness.isLive == true && !$0.keys.isEmpty } }
 
     /// The live nodes that do not have the key.

@@ -165,7 +165,7 @@ struct Move: ParsableCommand {
     }
 }
 
-/// The name of `move` before release 0.3.
+/// Another name of `move`.
 struct Drain: ParsableCommand {
     static let configuration = CommandConfiguration(
         commandName: "drain", abstract: "The old name of move.", shouldDisplay: false)

@@ -80,7 +80,7 @@ extension Fleet {
             let hasMore = report.omittedPaths ?? 0 > 0 && report.paths?[.missing] ?? 0 > faults.count
             if faults.isEmpty || hasMore { faults.append(MachineFault(.noPath, of: row)) }
         }
-        // A peer whose release cannot prove paths fails nothing, so only this machine's own view shows that path.
+        // A failed path on demand fails nothing, because the peer may be off. Only this machine's own view shows it.
         for peer in row.isSelf ? members : [] where peer.liveness == .alive {
             guard let path = peer.path, path.kind == .missing, !path.fault else { continue }
             faults.append(MachineFault(path, from: row, to: .init(node: peer.label, nodeID: peer.nodeID), fails: false))

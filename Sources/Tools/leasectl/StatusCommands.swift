@@ -135,7 +135,7 @@ extension List {
     }
 }
 
-/// The name of `list NODE` before release 0.3. Prints one JSON object, not a list.
+/// Another name of `list NODE`. Prints one JSON object, not a list.
 struct Get: ParsableCommand {
     static let configuration = CommandConfiguration(
         commandName: "get",

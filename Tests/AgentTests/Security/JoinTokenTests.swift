@@ -20,7 +20,7 @@ import Testing
     }
 
     @Test(arguments: ["a.b:1", "fifteen.ab:8473", String(repeating: "n", count: 59) + ".org:65535"])
-    func `a name travels in a token that is no longer than earlier releases read`(text: String) throws {
+    func `a name travels in a token that is no longer than 0.5.1 reads`(text: String) throws {
         let seeds = (1...8).map { Endpoint(address: .v6(IPv6Address(bits: 0xFD << 120 | $0)), port: 8_473) }
         let token = JoinToken(key: ClusterKey(), clusterID: 1, seeds: seeds, name: try HostPort(parsing: text))
         #expect(try JoinToken(foundIn: "echo \(token.text) | sudo feltd up") == token)

@@ -41,7 +41,7 @@ import Testing
         for prefix in prefixes { #expect(prefixes.count { $0.starts(with: prefix) } == 1) }
     }
 
-    @Test func `a signature's purpose keeps the name that earlier releases sign`() {
+    @Test func `a signature's purpose keeps the name that stored signatures cover`() {
         let released = """
             appointment roster voucher knock refusal command newKey keyDigest ticket recovery formerSelf rescue cookie \
             laterCode firstCode edit

@@ -2,9 +2,9 @@ internal import LeaseLedger
 
 /// Decides which members to probe when the failure detector skips members whose paths are quiet.
 ///
-/// A node behind NAT has up to three *guardians*: the first of its fixed helpers that run this release. It probes them
-/// in turn, and a guardian probes the node if the node has missed its turn. All other members rely on the guardians'
-/// verdict. A node without a guardian probes the skipped members in these turns instead.
+/// A node behind NAT has up to three *guardians*: the first of its fixed helpers that are not behind NAT. It probes
+/// them in turn, and a guardian probes the node if the node has missed its turn. All other members rely on the
+/// guardians' verdict. A node without a guardian probes the skipped members in these turns instead.
 struct Guardians: Sendable {
     typealias Members = OverlayDictionary<NodeID, Member>
 

@@ -1,8 +1,8 @@
 /// The recovery codes that have replaced the first code.
 ///
-/// Every machine has pinned the first code's key, and earlier releases know no other. That key therefore still signs
-/// each appointment, and a later code only unlocks it. A machine that knows a later code also demands that code's
-/// signature, which makes the previous codes useless.
+/// Every machine has pinned the first code's key. That key therefore still signs each appointment, and a later code
+/// only unlocks it. A machine that knows a later code also demands that code's signature, which makes the previous
+/// codes useless.
 ///
 ///     signature 64 · for each code: public key 32, the locked first key 32, the previous code's signature 64
 package struct LaterCodes: Hashable, Sendable {

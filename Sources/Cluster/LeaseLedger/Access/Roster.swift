@@ -66,7 +66,7 @@ package struct Roster: Hashable, Sendable {
             /// The invitation was used by more machines than it allows, for example on both sides of a partition.
             case overused
             /// The invitation admits nobody by itself, and gives its groups to the machines that the admin approves.
-            /// Only a cancellation ends it. Earlier releases treat it as cancelled.
+            /// Only a cancellation ends it.
             case needsApproval
 
             /// Whether machines can still join with the invitation, at once or after an approval.
@@ -103,7 +103,7 @@ package struct Roster: Hashable, Sendable {
         package var machine: Machine
         /// The rules that named the machine. They are restored if it returns, or pass to its successor.
         package var rules: [AllowRule] = []
-        /// The machine to which its groups and rules have passed. Earlier releases drop it.
+        /// The machine to which its groups and rules have passed.
         package var successor: NodeID?
 
         package init(_ nodeID: NodeID, name: String, invitation: Invitation.ID? = nil) {

@@ -15,9 +15,9 @@ internal import Addressing
 ///     8 edits: earlier ones 4, then fields of kind 1 · length 2 · id 8, a rule or a nodeID, groups ·
 ///     9 the number of edits at the last apply 4
 ///
-/// A byte before each value with `?` says whether it is present. Values in brackets are left out if all are empty, and
-/// earlier releases skip them. A later release can add tags, parties and services. This release keeps such fields when
-/// it signs a new version, and allows nothing by a rule that it does not understand.
+/// A byte before each value with `?` says whether it is present. Values in brackets are left out if all are empty.
+/// A later release can add tags, parties and services. This release keeps such fields when it signs a new version, and
+/// allows nothing by a rule that it does not understand.
 extension Roster {
     private static let format: UInt8 = 1
     /// The maximum size of an encoded roster in bytes, including the admin's signature.

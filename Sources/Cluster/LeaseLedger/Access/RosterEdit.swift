@@ -69,8 +69,8 @@ extension Roster {
 
     /// Whether this roster knows every removal and edit of another version of its admin.
     ///
-    /// An admin that has gone back to 0.3 keeps the rules for containers, but drops their edits. That undoes nothing
-    /// while those rules are the same.
+    /// A stored roster may have rules for containers without their edits, because its admin once ran 0.3. That undoes
+    /// nothing while those rules are the same.
     package func covers(_ other: Roster) -> Bool {
         guard missingRemovals(of: other).isEmpty else { return false }
         let missing = missingEdits(of: other)

@@ -95,7 +95,7 @@ struct NodeSubnet: Hashable, Sendable {
 struct Answers: Sendable {
     enum Containers: Hashable, Sendable {
         case counted(Int)
-        /// The peer is absent, hangs or runs an older release.
+        /// The peer is absent or hangs.
         case unknown(wasLive: Bool)
     }
 

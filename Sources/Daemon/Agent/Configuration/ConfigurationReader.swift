@@ -9,7 +9,7 @@ internal import Logging
 final class ConfigurationReader {
     let input: String
     let values: [String]
-    /// The faults of values that an earlier release accepted. For each, the reader has returned what that release read.
+    /// The faults of values that a working machine may have stored. For each, the reader has returned a usable value.
     private(set) var objections: [ConfigurationError] = []
 
     init(named: NamedValue) {

@@ -78,7 +78,7 @@ extension ConfigurationReader {
         }
         guard !text.trimmed.isEmpty else { return try damaged("\(name) is empty; \(advice)") }
         let found = Result { () throws(JoinTokenError) in try JoinToken(foundIn: text) }
-        // Earlier releases took the first token, even from a comment. A node that joined with it stays in its cluster.
+        // A stored file's first token may be in a comment. A node that once joined with it stays in its cluster.
         if let first = JoinToken.all(in: text).first, first.clusterID != (try? found.get())?.clusterID,
             first.clusterID == (try? KeyRingFile.read(in: stateDirectory))?.clusterID
         {

@@ -45,7 +45,7 @@ package struct ServiceFiles: Sendable {
     package static let environment = ServiceEnvironment.path(of: .unnamed)
 
     /// Works out how flags go into the file of settings. A setting keeps its spelling if its meaning stays. A value that
-    /// makes no difference is left out, because an earlier release does not start with a key that it does not know.
+    /// makes no difference is left out, because the last release does not start with a key that it does not know.
     /// - Parameters:
     ///   - joins: the targets of --join, which cannot be read from standard input again.
     ///   - environment: the service's variables.

@@ -12,8 +12,7 @@ internal import LeaseStore
 /// The second form is an invitation to a managed cluster. It holds no key that opens gossip.
 ///
 /// A member's host name follows the endpoints, in pieces that look like IPv6 endpoints: 0xFF · 15 bytes of "NAME:PORT" ·
-/// port 0. Earlier releases skip those. They would refuse a token with other bytes, because they compare it with what
-/// they write of it.
+/// port 0.
 package struct JoinToken: Hashable, Sendable {
     package struct Invitation: Hashable, Sendable {
         /// The hash of the recovery key.

@@ -371,7 +371,7 @@ extension Launcher {
         let known = stored?.clusterID ?? session.state.clusterID
         if let token, let known, known != token.clusterID { throw .otherCluster }
         if let managed = try managedKeys(stored, session) { return managed }
-        // Earlier releases kept the keys in the database.
+        // A database of format 1 holds the keys itself.
         var state =
             stored?.state ?? KeyRing(session.state.keys.compactMap { ClusterKey(bytes: $0) }).map(KeyRingState.init)
         let digest = stored?.fileDigest ?? KeyRingFile.noFile

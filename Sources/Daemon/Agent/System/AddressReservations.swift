@@ -6,7 +6,7 @@ internal import POSIX
 /// It lies in the run directory, so that the reservations end with the boot, as the containers do. Otherwise each power
 /// cut would use up addresses, and host-local would refuse a container that returns under the same ID, as Nomad's do.
 struct AddressReservations: Sendable {
-    /// Where host-local keeps them if the configuration names no `dataDir`, as that of earlier releases did not.
+    /// Where host-local keeps them if the configuration names no `dataDir`, as a stored one may not.
     static let defaultFolder = "/var/lib/cni/networks"
 
     /// An absolute path, because the runtime has another working directory.

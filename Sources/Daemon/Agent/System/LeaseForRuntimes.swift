@@ -123,7 +123,7 @@ package struct CNIFile: Sendable {
     /// Removes the file if Felt wrote it.
     /// - Returns: whether it was removed.
     func withdraw() -> Bool {
-        // Earlier releases wrote 1.0.0.
+        // A stored file may have the version 1.0.0.
         let heads = [head(version: Self.version), head(version: "1.0.0")]
         return heads.contains { file.text?.hasPrefix($0) == true } && unlink(file.path) == 0
     }

@@ -10,7 +10,7 @@ package struct MachineRow: Hashable, Sendable {
         case down
         /// The machine works as far as is known, but needs attention or its path has no proof.
         case doubtful
-        /// The machine's report is wanted and missing, for example because its release cannot report.
+        /// The machine's report is wanted and missing.
         case unknown
         /// The machine's feltd was stopped, or the machine has left the cluster or is banned.
         case stopped

@@ -35,7 +35,7 @@ package struct NameFiles: Sendable {
     package static let watcherHeader = "# Written by `leasectl names watch`.\n"
     /// Ends a line in `sources` whose names are those of a replica.
     package static let sharedMark = " # felt.shared=true"
-    /// Begins a line in `sources` whose name counts for allow rules, but not for DNS. Earlier releases see a comment.
+    /// Begins a line in `sources` whose name counts for allow rules, but not for DNS.
     package static let unhealthyMark = "#unhealthy "
     /// Begins a line in `sources` that says whose address it is: `ADDRESS CONTAINER [PROJECT [SERVICE]]`, with Compose's
     /// project and service. It gives no name.

@@ -87,7 +87,7 @@ extension [NameInfo] {
 package struct NameSelection: Codable, Hashable, Sendable {
     /// The name to select, without machine and suffix.
     package var name: String?
-    /// The address whose names to select. An earlier release ignores it.
+    /// The address whose names to select. 0.5.1 ignores it.
     package var address: String?
     /// The `next` of the previous answer.
     package var from: String?
@@ -179,5 +179,5 @@ package struct NamesStatus: Codable, Hashable, Sendable {
 
 extension ControlError {
     package static let namesAreOff = ControlError(
-        .notFound, "names are off on this machine; start this release's feltd without --no-names")
+        .notFound, "names are off on this machine; start feltd without --no-names")
 }

@@ -27,9 +27,7 @@ extension Problem {
         fix: .byHand("remove it again, or restart feltd"))
     package static let refusesRoster = Problem(
         "roster-refused", .report(49, .failure), "ignores the admin's changes, which lack an earlier one",
-        fix: .byHand(
-            "upgrade the admin if it has gone back; a restored admin catches up once it reaches this machine"),
-        hasCheck: false)
+        fix: .byHand("a restored admin catches up once it reaches this machine"), hasCheck: false)
     package static let rosterFull = Problem(
         "roster-full", .report(62, .failure),
         "cannot merge its restored rules with the members' rules, because together they are too large",

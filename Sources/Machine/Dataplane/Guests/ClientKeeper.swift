@@ -100,8 +100,8 @@ final class ClientKeeper {
         return peers.device.privateKey == nil
     }
 
-    /// The device outlives the firewall's rules if they are flushed while feltd is stopped, or by an earlier release. A
-    /// kernel that lacks the filter refuses it, and only those rules apply.
+    /// The device outlives the firewall's rules if they are flushed while feltd is stopped. A kernel that lacks the
+    /// filter refuses it, and only those rules apply.
     private func keepFence(on link: Link, around network: IPv4Block, resolvers: Set<IPv4Address>) throws {
         let fence = Fence(interfaceIndex: link.index, network: network, resolvers: resolvers)
         guard fence != lastFence else { return }

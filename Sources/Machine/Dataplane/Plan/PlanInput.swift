@@ -193,7 +193,7 @@ package struct PeerLease: Hashable, Sendable {
     /// The probes' verdict on the plain route to the peer. Nil if probes have shown nothing.
     var plainRoute: PlainRouteState?
     var declinesPlainRoutes = false
-    /// The MTU of the node's underlay. Nil if its release does not publish it.
+    /// The MTU of the node's underlay. Nil if its record does not say.
     var linkMTU: UInt32?
     /// See `PeerEvidence`.
     var hasLinkProof = false

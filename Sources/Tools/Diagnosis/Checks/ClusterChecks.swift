@@ -34,7 +34,7 @@ enum ClusterChecks {
     }
 
     static func versions(_ facts: Facts) -> Finding? {
-        /// Returns a sort key in which 0.3.0~git20261226 precedes 0.3.0, as it does for dpkg.
+        /// Returns a sort key in which 0.6.0~git20270105 precedes 0.6.0, as it does for dpkg.
         func numbers(_ version: String) -> [Int] {
             let numbers = version.split { !$0.isNumber }.compactMap { Int($0) }
             return version.contains("~") ? numbers : numbers + [.max]

@@ -29,7 +29,7 @@ struct AlertTracker: Codable, Equatable {
     }
 
     private(set) var entries: [String: Entry] = [:]
-    // Optional, because an earlier release's state lacks them.
+    // Optional, because a stored state may lack them.
     /// The peers that were last seen beyond the watcher's LAN.
     private var distantPeers: Set<NodeIdentifier>?
     /// The machines that were reported as expired, and are still on the member list.

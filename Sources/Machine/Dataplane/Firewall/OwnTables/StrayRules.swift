@@ -28,7 +28,7 @@ struct StrayRules {
         return [Chain(name: "strays", hook: ConnectionCounters.lateHook, rules: rules)]
     }
 
-    /// A peer still sends redirects before its feltd has started, and if it runs flannel or an earlier release.
+    /// A peer still sends redirects before its feltd has started, and if it runs flannel.
     private var incoming: [Chain] {
         guard ingress.acceptsPlainRoutes, ingress.networks.contains(network) else { return [] }
         let rule = "\(Self.isRedirect(for: network)) drop"

@@ -329,21 +329,14 @@ extension Integration {
             }
         }
 
-        @Test func `with auto, eight Compose projects get a network, also after an upgrade`() async throws {
+        @Test func `with auto, eight Compose projects get a network`() async throws {
             try await Lab.with(nodes: 1) { lab in
                 lab.configure { $0.backend = .auto }
                 let node = lab.nodes[0]
                 try await node.bringUp()
-                func trialRoute() throws -> String {
-                    try node.namespace.ip("route show tos 0x1c").lines.joined()
+                try await waitUntil("plain routes have their test route", node.namespace.ip("route show tos 0x1c")) {
+                    !$0.lines.isEmpty
                 }
-                try await waitUntil("there is a route for tests of plain routes", trialRoute()) { !$0.isEmpty }
-                let route = try trialRoute()
-                // As release 0.4.0 leaves it.
-                try node.stop()
-                try node.namespace.ip("route replace \(route) tos 0x1c scope link")
-                try await node.bringUp()
-                try await waitUntil("the route has global scope again", trialRoute()) { $0 == route }
 
                 let docker = try await ContainerRuntime(.docker, on: node)
                 try await docker.start()

@@ -2,7 +2,7 @@ internal import ControlAPI
 import Testing
 
 extension Integration {
-    /// What a running feltd makes of requests, imports and the settings of an earlier release.
+    /// What a running feltd makes of requests, imports and stored settings.
     @Suite(.serialized) struct InputTests {
         private func ask(_ node: Node, _ method: String, _ rest: String) throws -> JSONValue {
             let client = """

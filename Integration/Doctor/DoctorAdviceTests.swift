@@ -107,10 +107,10 @@ extension Integration {
                 let text = try first.leasectl.must("doctor", "--root", "\(first.folder)/root").output
                 #expect(text.contains(words), "\(text)")
                 #expect(text.contains("the warnings above fail `status --all --strict`"), "\(text)")
-                try await lab.administrator.carryOut(#require(report.warnings?.first).fix)
+                try await lab.administrator.carryOut(#require(report.warnings.first).fix)
             }
             try await waitStrict(passes: true)
-            #expect(try first.doctor().warnings?.isEmpty == true)
+            #expect(try first.doctor().warnings.isEmpty)
 
             try other.stop()
             try await followWarning("n2 is stopped")
@@ -119,7 +119,7 @@ extension Integration {
             let route = "\(try other.subnetEnv().subnet) via 192.168.50.9 dev eth0"
             try other.namespace.ip("route prepend \(route)")
             try await waitUntil("doctor passes n2's report on", first.doctor()) { report in
-                report.warnings?.contains { $0.code == "hidden-subnet" && $0.fix.hasPrefix("ssh ") } == true
+                report.warnings.contains { $0.code == "hidden-subnet" && $0.fix.hasPrefix("ssh ") }
             }
             try other.namespace.ip("route del \(route)")
 

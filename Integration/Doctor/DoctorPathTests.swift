@@ -102,7 +102,7 @@ extension Integration {
             try await waitUntil("it hears nobody", node.leasectl.members()) {
                 $0.count { $0.liveness == "unreachable" } == 2
             }
-            #expect(try node.doctor().warnings?.allSatisfy { $0.code != "down" } == true)
+            #expect(try node.doctor().warnings.allSatisfy { $0.code != "down" })
             try await lab.administrator.fix("route-missing", of: "eth0", saying: ["is down"], isAlone: true)
         }
 

@@ -185,8 +185,7 @@ struct DoctorReport: Decodable {
     var ok: Bool
     var findings: [Finding]
     var unknown: [Unknown]
-    /// Nil up to 0.4.0.
-    var warnings: [Warning]?
+    var warnings: [Warning]
 
     /// Sorted, without duplicates.
     var ids: [String] { Set(findings.map(\.id)).sorted() }

@@ -58,45 +58,8 @@ extension Need {
         environmentVariable("FELT_FORMER_BIN_DIR") != nil
     }
 
-    static func formerRelease(with feature: FormerFeature) -> Need {
-        all([.formerRelease, onlyIf(feature.isPresent != false, "a former release with `\(feature.rawValue)`")])
-    }
-
-    static func formerRelease(without feature: FormerFeature) -> Need {
-        all([.formerRelease, onlyIf(feature.isPresent != true, "a former release without `\(feature.rawValue)`")])
-    }
-
     /// Leaves the test to another run unless the condition holds.
     private static func onlyIf(_ holds: Bool, _ name: String) -> Need {
         Need(name, from: holds ? .test : .anotherRun) { holds }
-    }
-}
-
-/// What a former release may lack.
-enum FormerFeature: String {
-    /// Managed clusters, auto and names, since abc102d.
-    case access
-    /// Guests, metered machines, reports and the recovery of an admin, since fe849b05.
-    case guests
-    /// The upgrade notes offer going back to it, as they do since 125b0dc7.
-    case wayBack = "a way back"
-    /// A cluster that was given no backend is encrypted, since 0.6.0.
-    case defaultEncryption = "encryption by default"
-
-    /// Judged by a command or flag that came with it, or by the version. Nil without a former release.
-    var isPresent: Bool? {
-        switch self {
-        case .access: Self.commands?.contains("\n  access ")
-        case .guests: Self.commands?.contains("\n  device ")
-        case .wayBack: Self.help("node", "approve")?.contains("--force")
-        case .defaultEncryption: Self.version.map { !$0.contains(/^\D*0\.[0-5]\./) }
-        }
-    }
-
-    private static let commands = help()
-    private static let version = try? Command.run([Binaries.former("leasectl"), "--version"]).output
-
-    private static func help(_ command: String...) -> String? {
-        try? Command.run([Binaries.former("leasectl")] + command + ["--help"]).output
     }
 }

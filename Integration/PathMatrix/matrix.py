@@ -19,7 +19,6 @@ from functools import partial
 from pathlib import Path
 
 import outages
-from feltlab.commands import run
 from feltlab.world import PAYLOAD, Machine, World, wait_for
 from topologies import TOPOLOGIES, Topology
 
@@ -86,12 +85,6 @@ def play(name: str, folder: Path, columns: dict[str, outages.Outage], options: a
     return cells
 
 
-def is_playable(topology: Topology, former: str) -> bool:
-    if not topology.former_backend:
-        return True
-    return topology.former_backend in re.split(r"\W", run(f"{former}/feltd", "--help"))
-
-
 def main() -> int:
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("rows", help=f"a regular expression for some of: {', '.join(TOPOLOGIES)}")
@@ -117,7 +110,6 @@ def main() -> int:
         "chaos": outages.chaos(options.seed),
     }
     names = [name for name in TOPOLOGIES if re.search(options.rows, name)]
-    names = [name for name in names if is_playable(TOPOLOGIES[name], options.former)]
     if not names or set(options.outages.split(",")) - set(known):
         parser.error(f"no such row or outage; the outages are {', '.join(known)}")
     columns = {name: known[name] for name in options.outages.split(",")}

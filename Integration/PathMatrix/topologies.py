@@ -17,8 +17,6 @@ class Topology:
     # If the pair can have no path: the finding with which doctor must fail.
     finding: str = ""
     trial: trials.Trial | None = None
-    # The row is left out if the former release lacks this backend.
-    former_backend: str = ""
     # Seconds in which the containers must connect again. Longer than the pause between two searches.
     limit: float = 100
 
@@ -247,11 +245,9 @@ TOPOLOGIES = {
     "metered-neighbours": metered("auto", partial(neighbours, flags="--metered"), "lan"),
     "metered-no-contact": metered("auto", partial(sites, first="--no-relay", flags="--metered"), "direct"),
     "fleet-resting": Topology("auto", fleet, "direct", trial=trials.resting),
-    # A release without auto answers no probes either, so its path shows as unproven.
-    "former-neighbour": Topology("auto", partial(lan, former="a")),
-    "former-auto": Topology("auto", partial(lan, former="a"), "lan", former_backend="auto"),
+    "former-auto": Topology("auto", partial(lan, former="a"), "lan"),
     "former-default": Topology("default", partial(lan, former="a"), "lan", trial=trials.encrypted),
-    "former-no-vxlan": Topology("auto", partial(unkind_lan, rules=NO_VXLAN, former="a"), former_backend="auto"),
+    "former-no-vxlan": Topology("auto", partial(unkind_lan, rules=NO_VXLAN, former="a")),
     "former-peer": Topology("wireguard", partial(sites, former="a")),
     "former-quiet": Topology("wireguard", partial(sites, former="a"), trial=trials.stays_alive),
     "former-first": Topology("wireguard", partial(sites, former="first"), "direct"),

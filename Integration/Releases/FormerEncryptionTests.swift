@@ -1,10 +1,8 @@
 internal import TestNeeds
 import Testing
 
-/// Machines of a release that encrypts only when it is asked to, beside machines that encrypt by default.
-@Suite(
-    .serialized, .timeLimit(.minutes(15)), LabScope(),
-    .needs(.formerRelease(with: .access), .formerRelease(without: .defaultEncryption), .wireGuard))
+/// Machines of 0.5.1, which encrypts only when it is asked to, beside machines that encrypt by default.
+@Suite(.serialized, .timeLimit(.minutes(15)), LabScope(), .needs(.formerRelease, .wireGuard))
 struct FormerEncryptionTests {
     private func upgrade(_ node: Node) async throws {
         node.program = nil

@@ -16,72 +16,24 @@ struct FormerReleaseTests {
         try await upgradeUnderTraffic(mixedCluster(Backend.wireGuard.rawValue))
     }
 
-    @Test(.needs(.formerRelease(without: .access)))
-    func `the former release joins a cluster with auto, passes it on, and takes it up when it is upgraded`()
-        async throws
-    {
-        let lab = try Lab(nodes: 3)
-        for node in lab.nodes {
-            node.options.backend = node.index == 1 ? .auto : nil
-            if node.index > 1 { node.options.join = [lab.nodes[node.index - 2].address] }
-            if node.index == 2 { node.program = try Binaries.former("feltd") }
-            try await node.bringUp()
-        }
-        try await waitRouted(lab.nodes[0], lab.nodes[2], over: "eth0")
-        try await waitRouted(lab.nodes[0], lab.nodes[1], over: "flannel.1")
-        try await upgradeUnderTraffic(lab)
-        try await waitRouted(lab.nodes[0], lab.nodes[1], over: "eth0")
-    }
-
-    @Test(.needs(.formerRelease(without: .guests)))
-    func `doctor names the former release beside a metered machine`() async throws {
-        let lab = try Lab(nodes: 3)
-        lab.configure {
-            $0.backend = .wireGuard
-            $0.join = [lab.nodes[0].address]
-        }
-        let (old, shop) = (lab.nodes[1], lab.nodes[2])
-        try lab.putBehindNAT(shop)
-        old.program = try Binaries.former("feltd")
-        shop.options.extra = ["--metered"]
-        try await lab.nodes.bringUp()
-        for node in lab.nodes { _ = try node.addPod() }
-        try await waitUntil("every pod reaches every other", lab.pingMatrix()) { $0.isEmpty }
-        try await lab.administrator.fix("metered-earlier-release", of: old.name, on: shop) { _, _ in
-            old.program = nil
-            try await old.restart()
-        }
-    }
-
     @Test func `a mixed cluster without a data plane keeps its leases through the upgrade`() async throws {
         try await upgrade(mixedCluster("alloc")) {}
     }
 
-    @Test(.needs(.formerRelease(without: .access)))
-    func `the former release ignores names, and learns them with its upgrade`() async throws {
-        let lab = try await mixedCluster(Backend.vxlan.rawValue)
-        try lab.nodes[1].publish("db")
-        try await waitUntil("n1 skips messages", lab.nodes[0].leasectl.count("messagesSkipped")) { $0 > 3 }
-        #expect(try lab.nodes[0].leasectl.count("datagramsMalformed") == 0)
-        try await upgrade(lab) { for node in lab.nodes where node.program == nil { try await node.expectNames("db") } }
-    }
-
-    @Test(.needs(.formerRelease(with: .access)))
-    func `the former release knows a name that has subdomains`() async throws {
+    @Test func `the former release knows a name that has subdomains`() async throws {
         let lab = try await mixedCluster(Backend.vxlan.rawValue)
         try lab.nodes[1].publish("proxy *.proxy web")
         try await lab.nodes[0].expectNames("proxy", "web")
     }
 
-    @Test func `the former release is asked for a report only if it can give one, and has a name`() async throws {
+    @Test func `each release gets the other's reports, and the former one has a name`() async throws {
         let lab = try await mixedCluster(Backend.vxlan.rawValue)
         try await lab.waitConverged()
         let (old, new) = (lab.nodes[0], lab.nodes[1])
-        let all = try new.leasectl.must("status", "--all")
-        let canReport = FormerFeature.guests.isPresent == true
-        #expect(all.lines.count { $0.contains("unknown") } == (canReport ? 0 : 2), "\(all)")
-        #expect(all.output.contains("its release cannot report") != canReport, "\(all)")
-        #expect(try old.leasectl.run("status", "--all").errors.contains("too old") != canReport)
+        for node in [old, new] {
+            let all = try node.leasectl.must("status", "--all")
+            #expect(!all.output.contains("unknown"), "\(all)")
+        }
         let (dns, server) = (try lab.startDNS(), try new.serveNames())
         try await Resolvers(in: lab).expect("n1.felt.internal", ["\(old.subnetEnv().subnet.base)"], in: new.namespace)
         withExtendedLifetime((dns, server)) {}
@@ -126,22 +78,7 @@ struct FormerReleaseTests {
         try await pod.expectAnswer([], from: till)
     }
 
-    @Test(.needs(.formerRelease(without: .access)))
-    func `access waits for the upgrade, and the former release does not start on a managed machine`() async throws {
-        let lab = try await mixedCluster(Backend.vxlan.rawValue)
-        try await lab.waitConverged()
-        let refused = try lab.nodes[1].leasectl.run("access", "enable")
-        #expect(refused.status == .exited(5) && refused.errors.contains("older release runs on n1, n3"), "\(refused)")
-        try await upgrade(lab) {}
-        try await lab.enableRoster()
-        try lab.nodes[2].stop()
-        let former = try lab.nodes[2].namespace.attempt([Binaries.former("feltd")] + lab.nodes[2].feltdArguments)
-        #expect(former.status == .exited(64), "\(former)")
-        try await lab.nodes[2].bringUp()
-        try await lab.waitRoster()
-    }
-
-    @Test(.needs(.formerRelease(with: .access)))
+    @Test
     func `managed shops of the former release follow an approval, a restored admin and a new code`() async throws {
         let (lab, code) = try await Lab.chain(nodes: 3)
         let (admin, shops) = (lab.nodes[0], Array(lab.nodes.dropFirst()))
@@ -154,34 +91,25 @@ struct FormerReleaseTests {
         try await lab.expectMail(to: shops[1], from: [admin, shops[0]], arrives: [admin])
         try admin.leasectl.must("node", "approve", id, "--undo-removal")
         try await lab.expectMail(to: shops[1], from: [admin, shops[0]], arrives: [admin, shops[0]])
-        let isPrepared = try admin.doctor().finding("recovery-unprepared") == nil
-        #expect(isPrepared == FormerFeature.guests.isPresent)
+        #expect(try admin.doctor().finding("recovery-unprepared") == nil)
         let result: AccessResult = try admin.leasectl.decode(
             admin.leasectl.run("-o", "json", "access", "recover", "--new-code", "--wait", "-", input: code))
         try await lab.waitRoster()
         try await lab.restoreAdminFromOldBackup(code: #require(result.recoveryCode))
     }
 
-    @Test(.needs(.formerRelease(with: .access), .formerRelease(without: .guests)))
-    func `doctor's upgrade of managed shops prepares the admin's recovery, and ends the mix`() async throws {
+    @Test func `doctor's fix upgrades a managed shop, and ends the mix`() async throws {
         let (lab, _) = try await Lab.chain(nodes: 3)
-        let (shops, administrator) = (Array(lab.nodes.dropFirst()), lab.administrator)
-        for shop in shops {
-            shop.program = try Binaries.former("feltd")
-            try await shop.restart()
-        }
+        let (shop, administrator) = (lab.nodes[2], lab.administrator)
+        shop.program = try Binaries.former("feltd")
+        try await shop.restart()
         try await lab.waitRoster()
-        try lab.nodes[0].leasectl.must("access", "recovery-line")
-        func install(on shop: Node, by fix: String) async throws {
+        try await administrator.fix("versions-differ") { fix, _ in
             #expect(fix.contains("ssh \(shop.address) "))
             #expect(administrator.calls.last == "apt-get install ./felt_*.deb")
             shop.program = nil
             try await shop.restart()
         }
-        try await administrator.fix("recovery-unprepared", saying: ["too old"]) { fix, _ in
-            try await install(on: shops[0], by: fix)
-        }
-        try await administrator.fix("versions-differ") { fix, _ in try await install(on: shops[1], by: fix) }
     }
 
     /// The former release on n1 founds the cluster. The new one on n2 joins with n1's token, and the former one on n3

@@ -2,8 +2,8 @@ internal import ControlAPI
 internal import TestNeeds
 import Testing
 
-/// A managed cluster uses all that 0.4 has added to its roster, and then machines go back to an earlier release.
-@Suite(.serialized, .timeLimit(.minutes(15)), LabScope(), .needs(.formerRelease(with: .wayBack)))
+/// A managed cluster has groups, rules for containers and invitations. Then machines go back to the former release.
+@Suite(.serialized, .timeLimit(.minutes(15)), LabScope(), .needs(.formerRelease))
 struct WayBackTests {
     private static let rules = """
         group shops = n2 n3

@@ -74,7 +74,7 @@ extension Integration {
             cluster.blocked = [[1, 2]]
             cluster.relayed = [[0, 4]]
             cluster.group = longest("shops")
-            cluster.release = "0.3.0~git20261228.0359.fe849b0"
+            cluster.release = "0.5.1~git20270104.0359.3a6b6ca"
             cluster.containers = [longest("web"), "db"]
             var printer = DeviceInfo(
                 name: longest("printer"), address: "10.244.1.250", target: "192.168.100.150",

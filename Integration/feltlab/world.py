@@ -140,9 +140,7 @@ class Machine(Host):
     def start(self) -> None:
         world = self.world
         joining = [] if self is world.machines[0] else ["--join", world.seed or world.machines[0].address]
-        # Not every earlier release knows auto. Those that do inherit it.
-        backend = [] if self.is_former and world.backend == "auto" else daemon.backend_flags(world.backend)
-        flags = ["--name", self.name, *backend, *joining, *self.flags]
+        flags = ["--name", self.name, *daemon.backend_flags(world.backend), *joining, *self.flags]
         flags += ["--key-file", str(world.key), "--join-timeout", "60" if joining else "3"]
         mounts = f"mount --bind {shlex.quote(str(world.hosts))} /etc/hosts" if world.hosts.exists() else ""
         words = daemon.command(f"{self.programs}/feltd", *flags, home=self.home)

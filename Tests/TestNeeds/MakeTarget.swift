@@ -12,7 +12,7 @@ package enum MakeTarget: String, CaseIterable, Comparable, Sendable {
     case devicePrograms = "device-programs-test"
     case firewallPrograms = "firewall-programs-test"
     case formerRelease = "former-release-test"
-    /// The test is not meant for the programs of this run, such as this previous release. Another run has it.
+    /// The test is not meant for the programs of this run, such as those with a sanitizer. Another run has it.
     case anotherRun = "another-run"
 
     // These only repeat tests of other targets.

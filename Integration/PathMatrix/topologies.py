@@ -183,7 +183,6 @@ def diverted(world: World) -> None:
     )
 
 
-PORTS = "--relay-ports 51900-51909"
 # A firewall that passes Felt's two ports and ping, and a wifi repeater.
 FILTER = "iifname $others oifname $others accept; udp dport { 8472, 8473 } accept; meta l4proto { tcp, udp } drop"
 REPEATER = "iifname $port add @spoken { ip saddr }; oifname $port ip daddr 10.244.0.0/16 ip daddr != @spoken drop"
@@ -252,6 +251,6 @@ TOPOLOGIES = {
     "former-quiet": Topology("wireguard", partial(sites, former="a"), trial=trials.stays_alive),
     "former-first": Topology("wireguard", partial(sites, former="first"), "direct"),
     "former-metered": metered("wireguard", partial(metered_sites, former="a")),
-    "former-peer-ports": Topology("wireguard", partial(sites, kind="symmetric", first=PORTS, former="a")),
-    "former-first-ports": Topology("wireguard", partial(sites, kind="symmetric", first=PORTS, former="first")),
+    "former-peer-relayed": Topology("wireguard", partial(sites, kind="symmetric", former="a"), "relayed"),
+    "former-first-relays": Topology("wireguard", partial(sites, kind="symmetric", former="first"), "relayed"),
 }

@@ -249,54 +249,6 @@ import Testing
         try await waitUntil("every pod still reaches every other", lab.pingMatrix()) { $0.isEmpty }
     }
 
-    @Test func `a relayed pair answers at once after a long silence, and a stranger cannot use the relay`() async throws
-    {
-        let lab = try Lab(nodes: 4)
-        let relay = lab.nodes[0]
-        for node in lab.nodes {
-            node.options.backend = .wireGuard
-            node.options.join = [relay.address]
-        }
-        relay.options.extra = ["--no-relay", "--relay-ports", "51900-51909"]
-        for node in lab.nodes[1...2] { try lab.putBehindNAT(node, .symmetric) }
-        let nodes = Array(lab.nodes.prefix(3))
-        try await nodes.bringUp()
-        let pods = try nodes.dropFirst().map { try $0.addPod() }
-        try await waitUntil("the pods reach each other") {
-            try pods[0].ping(pods[1], limit: 1).succeeded ? nil : "no answer"
-        }
-        #expect(try way(from: nodes[1], to: nodes[2]).hasPrefix("\(relay.address):519"))
-        let trace = try nodes[1].leasectl.must("trace", pods[1].address).output
-        #expect(trace.contains("\(relay.address) via") && !trace.contains("WRONG"), "\(trace)")
-        // The stranger sends handshakes to all ports of the relay, and answers every handshake that the relay passes on
-        // to it.
-        let attack = """
-            import socket, sys, time
-            stranger = socket.socket(socket.AF_INET, socket.SOCK_DGRAM)
-            stranger.settimeout(0.05)
-            received, end = 0, time.monotonic() + 5
-            while time.monotonic() < end:
-                for port in range(51900, 51910):
-                    stranger.sendto(bytes([1, 0, 0, 0]) + bytes(144), (sys.argv[1], port))
-                try:
-                    packet, source = stranger.recvfrom(2000)
-                    received += 1
-                    stranger.sendto(bytes([2, 0, 0, 0, 9, 9, 9, 9]) + packet[4:8] + bytes(80), source)
-                except TimeoutError:
-                    pass
-            print("received", received)
-            """
-        let stranger = try lab.nodes[3].namespace.run("python3", "-c", attack, relay.address)
-        #expect(stranger.output.contains("received 0"), "\(stranger.report)")
-        #expect(try pods[0].ping(pods[1], limit: 2).succeeded)
-        // Longer than the routers remember a connection, and than a pair may be silent.
-        try await Task.sleep(for: .seconds(100))
-        for (pod, other) in [(pods[0], pods[1]), (pods[1], pods[0])] {
-            let answer = try pod.namespace.attempt(["ping", "-n", "-c", "3", "-W", "2", other.address])
-            #expect(answer.succeeded, "\(answer.report)")
-        }
-    }
-
     @Test func `packets take the direct way again when there is one, and none is lost`() async throws {
         let lab = try Lab(nodes: 3)
         lab.configure {

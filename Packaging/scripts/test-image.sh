@@ -395,7 +395,7 @@ use_wrong_tokens() { # token
     refuses_paste "${1::40}"
     until_true has_logged "Not using FELTD_JOIN.*damaged"
     until_true leasectl status
-    # 0.4 stored such a token, and named the lock if the file existed.
+    # An early image may have stored such a token, and named the lock if the file existed.
     nas "docker exec felt sh -c 'umask 077; echo $foreign >/etc/felt/token'
         touch /run/xtables.lock; echo FELT_XTABLES_LOCK=/run/xtables.lock >.env"
     refuses_paste "$foreign"

@@ -29,8 +29,10 @@ extension Integration {
             #expect(run.succeeded, "\(run)")
         }
 
-        @Test func `no command, flag, setting, JSON key, metric or route of a release is gone`() throws {
-            let run = try check("interface", of: ".")
+        @Test func `no command, flag, setting, JSON key, metric or route of the last release is gone`() throws {
+            let recorded = Self.releases.filter { fileExists("\(Self.folder)/\($0)/interface") }
+            try #require(recorded.count == 1, "only the last release keeps its interface")
+            let run = try check("interface", of: recorded[0])
             #expect(run.succeeded, "\(run)")
         }
     }

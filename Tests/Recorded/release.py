@@ -3,9 +3,9 @@
 
 release.py record|check state|managed|guests|files|interface FOLDER-WITH-PROGRAMS Tests/Recorded/COMMIT
 
-A record is made once, with the programs of the release, and never changed. Its keys protect nothing.
+A record is made once, with the programs of the release. Its state is never changed. Its keys protect nothing.
 
-`check interface` takes Tests/Recorded itself, and checks all releases at once.
+Only the last release keeps its `interface`: after `record interface`, remove the previous one.
 
 `check state` includes the guests, if the record has some. `record guests` needs a kernel with WireGuard: without one,
 run it in Integration/with-wireguard with a folder in .build/logs, and move the result."""

@@ -1,4 +1,6 @@
-"""What other programs can rely on, one line each, as the running programs show it. The list may only grow."""
+"""What other programs can rely on, one line each, as the running programs show it.
+
+Only the last release has such a list. A line that the release did not document may be removed from it."""
 
 import contextlib
 import http.client
@@ -82,7 +84,7 @@ def variables(lab, names):
         if "unknown" not in error(variable, "feltd", "--config", absent):
             yield f"variable {variable}"
     for variable, words in VARIABLES.items():
-        if (lab.programs / words[0]).exists() and str(wrong) in error(variable, *words):
+        if str(wrong) in error(variable, *words):
             yield f"variable {variable}"
 
 
@@ -102,7 +104,7 @@ def answers(lab):
         try:
             yield from keys(f"json leasectl {command} $", lab.json(1, *command.split()))
         except (RuntimeError, ValueError) as error:
-            # Not every release has every command.
+            # `check` asks again, and reports the keys that stay missing.
             print(f"no JSON from {command}: {error}")
     path = str(lab.socket(1))
     yield from (f"method {name}" for name in ask(path, "hello", timeout=30)["methods"])
@@ -122,11 +124,10 @@ def start_managed_cluster(lab):
 
 
 def managed_answers(lab):
-    if (3, "feltd") in lab.running:
-        for command in MANAGED_COMMANDS:
-            yield from keys(f"json managed leasectl {command} $", lab.json(3, *command.split()))
-        applied = lab.leasectl(3, "access", "apply", "-", "--dry-run", "-o", "json", text="allow n3 db.n4 tcp/80\n")
-        yield from keys("json managed leasectl access apply --dry-run $", json.loads(applied))
+    for command in MANAGED_COMMANDS:
+        yield from keys(f"json managed leasectl {command} $", lab.json(3, *command.split()))
+    applied = lab.leasectl(3, "access", "apply", "-", "--dry-run", "-o", "json", text="allow n3 db.n4 tcp/80\n")
+    yield from keys("json managed leasectl access apply --dry-run $", json.loads(applied))
 
 
 def up_answers(lab):
@@ -197,9 +198,9 @@ def with_wireguard(path):
     return server.server_address
 
 
-def observe(lab, has_web, has_access, has_guests):
+def observe(lab):
     lines = set()
-    for program in ["feltd", "leasectl"] + ["felt-web"] * has_web:
+    for program in ["feltd", "leasectl", "felt-web"]:
         lines.update(commands(json.loads(run(str(lab.programs / program), "--experimental-dump-help"))["command"]))
     names = re.findall(r"(?m)^\w+ feltd --(.*)", "\n".join(lines))
     lines.update(settings(lab, names), variables(lab, names))
@@ -209,39 +210,27 @@ def observe(lab, has_web, has_access, has_guests):
         lab.wire(node, f"10.244.{node}.0/24")
     wait_until("n1 has probed n2", lambda: any(member.get("rttMilliseconds") for member in lab.json(1, "members")))
     wait_until("n1 has stored n2", lambda: lab.json(1, "db", "check")["records"] == 2)
-    if has_guests:
-        lab.leasectl(1, "device", "add", "printer", "172.30.0.50", "tcp/9100")
-        wait_until("subnet.env names the guests", lambda: "FELT_GUESTS" in (lab.home(1) / "subnet.env").read_text())
-    if has_web:
-        lab.spawn(1, "felt-web", "--socket", with_wireguard(lab.socket(1)))
-        wait_until("felt-web is ready", lambda: get(lab, "/readyz").status == 200)
-        lines.update(routes(lab))
-        lab.spawn(2, "felt-web", variables=[f"FELT_WEB_SOCKET={lab.socket(2)}"])
-        wait_until("felt-web reads FELT_WEB_SOCKET", lambda: get(lab, "/readyz", node=2).status == 200)
-        lines.add("variable FELT_WEB_SOCKET")
-    if has_access:
-        (lab.socket(1).parent / "names.d").mkdir(exist_ok=True)
-        (lab.socket(1).parent / "names.d/script").write_text("10.244.1.2 db\n")
-        wait_until("n1 has the name", lambda: "db" in lab.leasectl(1, "names"))
-        start_managed_cluster(lab)
-    if has_guests:
-        lines.update(guest_answers(lab), up_answers(lab))
+    lab.leasectl(1, "device", "add", "printer", "172.30.0.50", "tcp/9100")
+    wait_until("subnet.env names the guests", lambda: "FELT_GUESTS" in (lab.home(1) / "subnet.env").read_text())
+    lab.spawn(1, "felt-web", "--socket", with_wireguard(lab.socket(1)))
+    wait_until("felt-web is ready", lambda: get(lab, "/readyz").status == 200)
+    lines.update(routes(lab))
+    lab.spawn(2, "felt-web", variables=[f"FELT_WEB_SOCKET={lab.socket(2)}"])
+    wait_until("felt-web reads FELT_WEB_SOCKET", lambda: get(lab, "/readyz", node=2).status == 200)
+    lines.add("variable FELT_WEB_SOCKET")
+    (lab.socket(1).parent / "names.d").mkdir(exist_ok=True)
+    (lab.socket(1).parent / "names.d/script").write_text("10.244.1.2 db\n")
+    wait_until("n1 has the name", lambda: "db" in lab.leasectl(1, "names"))
+    start_managed_cluster(lab)
+    lines.update(guest_answers(lab), up_answers(lab))
     # So that doctor has a finding.
     run(*lab.on(1, "sysctl", "-qw", "net.ipv4.ip_forward=0"))
     return lines.union(answers(lab), managed_answers(lab))
 
 
-def recorded(folder):
-    return set((folder / "interface").read_text().splitlines())
-
-
 def record(lab, folder):
-    """Leaves out the lines that other records have already."""
-    others = [recorded(file.parent) for file in folder.parent.glob("*/interface") if file.parent != folder]
-    words = run(str(lab.programs / "leasectl"), "--help").split()
-    lines = observe(lab, (lab.programs / "felt-web").exists(), "access" in words, "device" in words).difference(*others)
     # What doctor cannot find out depends on the host.
-    lines = {line for line in lines if not line.startswith("json leasectl doctor $.unknown[]")}
+    lines = {line for line in observe(lab) if not line.startswith("json leasectl doctor $.unknown[]")}
     folder.mkdir(exist_ok=True)
     (folder / "interface").write_text("".join(f"{line}\n" for line in sorted(lines)))
 
@@ -253,15 +242,11 @@ def missing(wanted, lines):
 
 
 def check(lab, folder):
-    """Checks the lists of all releases in the folder, because observing the programs takes long."""
-    releases = {file.parent.name: recorded(file.parent) for file in sorted(folder.glob("*/interface"))}
-    assert releases, f"{folder} holds no release's interface"
-    wanted = set().union(*releases.values())
-    lines = observe(lab, has_web=True, has_access=True, has_guests=True)
+    wanted = set((folder / "interface").read_text().splitlines())
+    lines = observe(lab)
     deadline = time.monotonic() + 60
     # Some keys appear only once feltd has noticed something.
     while (gone := missing(wanted, lines)) and time.monotonic() < deadline:
         time.sleep(2)
         lines.update(answers(lab), managed_answers(lab), routes(lab), guest_answers(lab))
-    losses = [f"{name}: {line}" for name, had in releases.items() for line in sorted(gone & had)]
-    assert not losses, "Releases had these, and programs may rely on them:\n" + "\n".join(losses)
+    assert not gone, f"{folder.name} had these, and programs may rely on them:\n" + "\n".join(sorted(gone))

@@ -37,7 +37,7 @@ extension Integration {
             try await waitUntil("it has been told and says so", stolen.log) { $0.contains("member-banned") }
             let status = try stolen.leasectl.run("status")
             #expect(status.status == .exited(5) && status.output.contains("banned"), "\(status)")
-            #expect(try stolen.doctor().finding("node-banned") != nil)
+            #expect(try stolen.doctor().finding("banned") != nil)
             #expect(other.log.contains("n3 is banned by n1"))
             // It may have been killed before it stored its peers' names.
             let issuer = try node.leasectl.status().nodeID.prefix(8)

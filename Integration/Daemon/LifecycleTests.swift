@@ -94,6 +94,7 @@ extension Integration {
             try await waitUntil("status says it", node.leasectl.run("status")) {
                 $0.errors.contains("feltd is starting, and waits for")
             }
+            #expect(try node.doctor().finding("not-ready") != nil)
             #expect(try node.leasectl.must("version", "-o", "json").output.contains(#""leasectl":"#))
             try node.namespace.ip("addr add \(node.address)/24 dev eth0")
             try await node.waitReady()

@@ -50,7 +50,7 @@ extension Integration {
             let node = lab.nodes[1]
             if isManaged { try await lab.enableRoster() }
             try node.leasectl.must("leave", "--wait")
-            try await lab.administrator.fix("node-left", isAlone: true, on: node)
+            try await lab.administrator.fix("departed", isAlone: true, on: node)
         }
 
         @Test func `a machine that has left sends no probes, so no port counts as blocked`() async throws {
@@ -136,7 +136,7 @@ extension Integration {
             let (first, node) = (lab.nodes[0], lab.nodes[1])
             try first.leasectl.must("node", "ban", "n2")
             try await waitUntil("it has been told", node.leasectl.status().state) { $0 == "banned" }
-            try await lab.administrator.fix("node-banned", isAlone: true, on: node) { _, _ in
+            try await lab.administrator.fix("banned", isAlone: true, on: node) { _, _ in
                 #expect(fileExists("\(node.stateFolder)/identity.banned"))
                 node.options.join = [try await token(printedOn: first)]
                 try await node.bringUp()
@@ -189,6 +189,19 @@ extension Integration {
             }
         }
 
+        @Test func `a misspelt variable that would stop feltd at its next start`() async throws {
+            let lab = try await Lab.cluster(nodes: 2)
+            let (node, variables) = (lab.nodes[0], "\(lab.folder)/variables")
+            try writeText("", to: variables)
+            node.options.environment["FELT_ENVIRONMENT_FILE"] = variables
+            try await node.restart()
+            try writeText("FELTD_IFCAE=eth0\n", to: variables)
+            try await waitUntil("doctor finds it", node.doctor()) { $0.finding("setting-fatal") != nil }
+            try await lab.administrator.fix("setting-fatal", saying: ["FELTD_IFCAE"]) { _, _ in
+                try writeText("", to: variables)
+            }
+        }
+
         @Test func `settings for alerts are noted until their unit is enabled`() async throws {
             let lab = try await Lab.cluster(nodes: 2)
             let (node, administrator) = (lab.nodes[0], lab.administrator)
@@ -210,7 +223,7 @@ extension Integration {
                 #expect(try admin.leasectl.run(["allow"] + rule).succeeded)
             }
             try await waitUntil("it is cut off", shop.leasectl.run("status").output) { $0.contains("cut off") }
-            try await lab.administrator.fix("access-unenforced", on: shop) { _, _ in
+            try await lab.administrator.fix("rules-unenforced", on: shop) { _, _ in
                 #expect(lab.administrator.calls == ["apt-get install nftables"])
                 try shop.giveNFT(nil)
             }

@@ -70,8 +70,8 @@ extension Integration {
             try await waitUntil("n2 has joined, and got nothing", node.leasectl.status()) {
                 $0.peers.alive == 1 && !$0.ready && $0.lease == nil
             }
-            #expect(try owner.doctor().finding("not-ready") == nil)
-            try await administrator.fix("not-ready", saying: ["a free subnet"], on: node, packets: .among([node])) {
+            #expect(try owner.doctor().finding("no-subnet") == nil)
+            try await administrator.fix("no-subnet", saying: ["a free subnet"], on: node, packets: .among([node])) {
                 _, log in
                 #expect(log.contains("no subnet is free"))
                 // The other node gives its subnet back, because no container uses it.
@@ -196,9 +196,9 @@ extension Integration {
                 subnet = subnet % 99 + 1
                 _ = try node.leasectl.run("reserve", "self", "10.244.\(subnet).0/24")
                 let report = try node.doctor()
-                return report.finding("store-unwritable") == nil ? "\(report)" : nil
+                return report.finding("store") == nil ? "\(report)" : nil
             }
-            try await administrator.fix("store-unwritable") { _, shown in
+            try await administrator.fix("store") { _, shown in
                 #expect(shown.contains("Mounted on"))
                 #expect(administrator.calls == ["journalctl --vacuum-size=50M", "apt-get clean"])
                 unlink(errors)

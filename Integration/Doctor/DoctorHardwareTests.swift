@@ -106,7 +106,7 @@ extension Integration {
             try await waitUntil("status names the module", node.leasectl.run("status")) {
                 $0.status == .exited(5) && $0.output.contains("lacks the module \"vxlan\"")
             }
-            let finding = try lab.administrator.find("dataplane-refused", saying: ["module"], isAlone: true)
+            let finding = try lab.administrator.find("dataplane", saying: ["module"], isAlone: true)
             #expect(finding.fix.hasPrefix("modprobe vxlan "))
 
             try Command.mustRun(["rm", marker])

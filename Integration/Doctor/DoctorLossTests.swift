@@ -125,7 +125,7 @@ extension Integration {
             try expectDiscretion(finding: "path-nat")
             try peer.stop(SIGKILL)
             try await node.waitMissing(peer)
-            try expectDiscretion(finding: "peer-unreachable")
+            try expectDiscretion(finding: "down")
             try node.stop()
             try expectDiscretion(finding: "daemon-down")
         }

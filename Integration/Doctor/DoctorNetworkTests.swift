@@ -34,9 +34,9 @@ extension Integration {
             try await lab.checkPackets()
             let firewall = try NetworkFirewall(in: lab, dropping: "ip saddr 10.244.0.0/16")
             try await lab.waitForFaults(1)
-            let advice = try await lab.administrator.search("path-none", on: lab.nodes[1])
+            let advice = try await lab.administrator.search("no-path", on: lab.nodes[1])
             #expect(advice.map { $0.contains("neither machine drops the packets: let packets within") } == [true])
-            try await lab.administrator.fix("path-none") { fix, _ in try firewall.open(as: fix) }
+            try await lab.administrator.fix("no-path") { fix, _ in try firewall.open(as: fix) }
         }
     }
 
@@ -128,7 +128,7 @@ extension Integration {
             try lab.connectSecondLAN(behind, to: node)
             try neighbour.ip("route add 192.168.60.0/24 via \(node.address)")
             try node.namespace.set("net/ipv4/ip_forward", to: "0")
-            try await lab.administrator.fix("ip-forward", isAlone: true)
+            try await lab.administrator.fix("forwarding-off", isAlone: true)
             let letters = [
                 neighbour.letter("transit", to: Lab.secondLANHost), node.namespace.letter("own", to: Lab.secondLANHost),
             ]

@@ -121,7 +121,7 @@ extension Integration {
             let third = try lab.addNode()
             third.options.join = [node.address]
             try await third.bringUp()
-            try await lab.administrator.fix("peer-unreachable", of: "n2") { fix, _ in
+            try await lab.administrator.fix("down", of: "n2") { fix, _ in
                 #expect(fix.hasPrefix("# switch n2 on"))
                 #expect(!fix.contains("leasectl node"))
                 try peer.namespace.ip("link set eth0 up")

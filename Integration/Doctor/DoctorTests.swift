@@ -26,9 +26,9 @@ extension Integration {
             try lab.nodes[0].namespace.ip(
                 "link add f0 type veth peer name f1", "link set f0 up", "addr add 10.244.77.1/24 dev f0",
                 "route add 10.244.64.0/22 dev eth0")
-            try lab.administrator.find("overlap-route", saying: ["10.244.64.0/22"])
+            try lab.administrator.find("overlap-unused", saying: ["10.244.64.0/22"])
             try await lab.administrator.fix("overlap-address", saying: ["10.244.77.1/24"])
-            try await lab.administrator.fix("overlap-route")
+            try await lab.administrator.fix("overlap-unused")
             // That of a VPN, for example.
             try lab.nodes[0].namespace.ip("route add 10.0.0.0/8 dev eth0", "addr add 10.1.2.3/8 dev f0")
             #expect(try lab.nodes[0].doctor().ids.isEmpty)
@@ -137,8 +137,8 @@ extension Integration {
                 try node.namespace.set("net/ipv4/ip_forward", to: "0")
             }
             try spoil()
-            #expect(try node.doctor().ids == ["ip-forward", "rp-filter"])
-            try await lab.administrator.fix("ip-forward")
+            #expect(try node.doctor().ids == ["forwarding-off", "rp-filter"])
+            try await lab.administrator.fix("forwarding-off")
             try await lab.administrator.fix("rp-filter")
             // Takes the first fix back.
             node.options.extra = []
@@ -146,7 +146,7 @@ extension Integration {
             try node.namespace.set("net/ipv4/ip_forward", to: "1")
             try spoil()
             let dry = try node.doctor(["--fix", "--dry-run"])
-            #expect(dry.ids == ["ip-forward", "rp-filter"] && !dry.ok, "\(dry)")
+            #expect(dry.ids == ["forwarding-off", "rp-filter"] && !dry.ok, "\(dry)")
             #expect(try node.namespace.setting("net/ipv4/ip_forward") == "0")
             let fixed = try node.doctor(["--fix"])
             #expect(fixed.ok && fixed.findings.allSatisfy { $0.fixed == true }, "\(fixed)")
@@ -258,14 +258,18 @@ extension Integration {
             let pod = try lab.nodes[0].addPod()
             let subnet = try lab.nodes[0].subnetEnv().subnet
             try lab.nodes[0].namespace.ip("rule add to \(subnet) prohibit priority 10")
-            try await lab.administrator.fix("forward-lost", isAlone: true)
+            try await lab.nodes[1].expectProblems([.hiddenSubnet], on: lab.nodes[0])
+            try await lab.administrator.fix("hidden-by-rule", isAlone: true)
+            try await lab.nodes[1].expectProblems([], on: lab.nodes[0])
             // In a family of chains that the trace does not show.
             try lab.nodes[0].namespace.run(
                 "nft",
                 "table netdev broken { chain i { type filter hook ingress device flannel.1 priority 0; "
                     + "ip daddr \(pod.address) drop; }; }")
-            let shown = try await lab.administrator.carryOut(lab.administrator.find("forward-lost", isAlone: true).fix)
-            #expect(shown.output.contains("table netdev broken"), "\(shown)")
+            try await lab.administrator.fix("forward-lost", isAlone: true) { _, shown in
+                #expect(shown.contains("table netdev broken"), "\(shown)")
+                try lab.nodes[0].namespace.run("nft", "delete table netdev broken")
+            }
         }
 
         @Test func `udev, systemd-networkd, NetworkManager and dhcpcd managing our device, and files that stop them`()
@@ -343,8 +347,8 @@ extension Integration {
                 try node.namespace.ip(
                     "link del flannel.1", "link add other0 type vxlan id 1 dev eth0 dstport 8472 nolearning")
             }
-            try await waitUntil("feltd finds the VNI taken", node.doctor()) { $0.finding("dataplane-refused") != nil }
-            try await lab.administrator.fix("dataplane-refused", saying: ["\"other0\""])
+            try await waitUntil("feltd finds the VNI taken", node.doctor()) { $0.finding("dataplane") != nil }
+            try await lab.administrator.fix("dataplane", saying: ["\"other0\""])
             try await lab.waitConverged()
             #expect(try node.doctor().ids.isEmpty)
         }
@@ -377,7 +381,7 @@ extension Integration {
                 let cells = lines.filter { $0.hasPrefix("| `") }.map { $0.split(separator: "|")[0] }
                 return Set(cells.flatMap { $0.matches(of: /`([a-z0-9-]+)`/).map(\.1) })
             }
-            let all = Set(Problem.all.filter(\.hasCheck).map { $0.findingID[...] })
+            let all = Set(Problem.all.filter(\.hasCheck).map { $0.name[...] })
             let excused = try ids(below: "Doctor's fixes", in: "internals/testing.md")
             let calls = try Command.mustRun([
                 "grep", "-rhzoP", #"\.fix\(\s*"[a-z0-9-]+""#, "--include=*.swift", "\(folder)/Integration",
@@ -390,9 +394,9 @@ extension Integration {
             let folder = DocumentationPage.packageFolder
             // The checks of other programs' versions are tested on facts alone.
             let places = ["\(folder)/Integration", "\(folder)/Tests/DiagnosisTests/ProgramTests.swift"]
-            let pattern = #""[a-z0-9]+(-[a-z]+)+""#
+            let pattern = #""[a-z0-9]+(-[a-z]+)*""#
             let tests = try Command.mustRun(["grep", "-rhoE", pattern, "--include=*.swift"] + places).output
-            for id in Problem.all.filter(\.hasCheck).map(\.findingID) {
+            for id in Problem.all.filter(\.hasCheck).map(\.name) {
                 #expect(tests.contains("\"\(id)\""), "no test sees \(id)")
             }
         }

@@ -34,7 +34,7 @@ extension Integration {
                 (["TERM": "xterm"], true), (["TERM": "xterm", "NO_COLOR": "1"], false), (["TERM": "dumb"], false),
             ] {
                 let run = try node.namespace.attempt(["script", "-qec", line, "/dev/null"], environment: environment)
-                #expect(run.output.contains("ip-forward"), "\(run)")
+                #expect(run.output.contains("forwarding-off"), "\(run)")
                 #expect(run.output.contains("\u{1B}[31;1mWRONG\u{1B}[0m") == isColoured, "\(run)")
                 #expect(run.output.contains("\u{1B}") == isColoured, "\(run)")
             }

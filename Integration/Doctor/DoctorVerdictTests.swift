@@ -101,9 +101,9 @@ extension Integration {
             )
             #expect(try !transfers(from: node, to: peer))
             try await waitUntil("doctor says so", lab.nodes[0].doctor()) {
-                $0.finding("path-none")?.what.contains("do not arrive at n2") == true
+                $0.finding("no-path")?.what.contains("do not arrive at n2") == true
             }
-            try await lab.administrator.fix("path-none")
+            try await lab.administrator.fix("no-path")
             #expect(try transfers(from: node, to: peer))
         }
 

@@ -112,7 +112,7 @@ extension Integration {
             try shop.namespace.set("net/ipv4/conf/cni0/forwarding", to: "0")
             #expect(try !near.ping(far, limit: 1).succeeded)
             try await hq.expectProblems([.forwarding], on: shop)
-            try await lab.administrator.fix("ip-forward", of: "cni0", on: shop)
+            try await lab.administrator.fix("forwarding-off", of: "cni0", on: shop)
         }
 
         @Test func `what containers are called fails nothing, but a file that cannot be read does`() async throws {
@@ -146,7 +146,7 @@ extension Integration {
             try await hq.expectProblems([], on: shop)
             try server.stop()
             try await hq.expectProblems([.namesUnanswered], on: shop)
-            #expect(try hq.reports()["n2"]?.problems == [.names])
+            #expect(try hq.reports()["n2"]?.problems == [.namesUnanswered])
             server = try shop.serveNames()
             try await resolvers.expect("web.felt.internal", [address], in: shop.namespace)
             try await hq.expectProblems([], on: shop)

@@ -315,7 +315,7 @@ extension Integration {
                 try await waitUntil("hq is shut out", company.pods[0].ping(company.pods[1], limit: 1)) { !$0.succeeded }
                 try await company.expect([company.letter(2, 0)], closed: [company.letter(0, 1), company.letter(2, 1)])
             }
-            #expect(try shop.doctor().ids == ["access-unenforced"])
+            #expect(try shop.doctor().ids == ["rules-unenforced"])
             try owner.stop(SIGKILL)
             try shop.namespace.shell("ln -sf /usr/sbin/nft \(shop.folder)/nft")
             try await company.expectShopsApart()

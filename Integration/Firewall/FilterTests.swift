@@ -130,7 +130,7 @@ extension Integration {
             }
             try await expectContainersConnected()
             try await expect(["machine"], of: letters, at: boxes)
-            #expect(try node.doctor().finding("ip-forward") == nil && !node.log.contains("ip_forward"))
+            #expect(try node.doctor().finding("forwarding-off") == nil && !node.log.contains("ip_forward"))
 
             try node.namespace.set("net/ipv4/ip_forward", to: "1")
             try await expect(Set(letters.map(\.text)), of: letters, at: boxes)

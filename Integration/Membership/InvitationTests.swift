@@ -49,7 +49,7 @@ extension Integration {
                 try node.start()
                 try await node.waitRefused(reason)
             }
-            try await lab.administrator.fix("access-refused", isAlone: true, on: node) { fix, _ in
+            try await lab.administrator.fix("refused", isAlone: true, on: node) { fix, _ in
                 #expect(try admin.members().count == 1)
                 try await lab.administrator.carryOut(fix.commandInComment, on: lab.nodes[0])
             }

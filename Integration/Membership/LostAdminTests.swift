@@ -268,7 +268,7 @@ extension Lab {
         let own: Set = ["\(admin.namespace)"]
         #expect(try await Mailbox.deliver(letters, to: [box], awaiting: own) == own, "the old roster opens nothing")
         _ = consume box
-        let fix = try administrator.find("access-refused").fix
+        let fix = try administrator.find("refused").fix
         #expect(fix.contains("leasectl access recover -"))
         let recovery = try Situation.lostWithBackup.recover(on: admin, code: code)
         #expect(recovery.output.contains("`allow all all` is removed"), "\(recovery)")

@@ -84,7 +84,7 @@ extension Integration {
                 try admin.run("node", "remove", "n2").status == .exited(5) && admin.run("leave").status == .exited(5))
             #expect(try admin.must("node", "remove", "n3").output.contains("`allow n3 n1 tcp/22` is removed"))
             try await lab.nodes[2].waitRefused("the admin has removed it")
-            #expect(try lab.nodes[2].doctor().ids == ["access-refused"])
+            #expect(try lab.nodes[2].doctor().ids == ["refused"])
         }
 
         @Test func `an admin that has lost its identity takes over again with the recovery code`() async throws {

@@ -23,7 +23,7 @@ extension Integration {
             let removed = lab.nodes[3]
             for node in [witness, late, removed] { try node.addPod() }
             try await lab.expectMail(to: witness, from: [late, removed], arrives: [late, removed])
-            try await lab.administrator.fix("removal-undone", of: "n4", on: witness, packets: .among([late, witness]))
+            try await lab.administrator.fix("trusts-removed", of: "n4", on: witness, packets: .among([late, witness]))
             try await lab.expectMail(to: witness, from: [late, removed], arrives: [late])
         }
 

@@ -148,7 +148,7 @@ extension Integration {
             try admin.leasectl.must("node", "approve", id, "--undo-removal")
             try await lab.expectMail(to: admin, from: [member, shop], arrives: [member, shop])
             try await lab.expectMail(to: shop, from: [admin, member], arrives: [member])
-            #expect(try member.doctor().finding("removal-undone") == nil)
+            #expect(try member.doctor().finding("trusts-removed") == nil)
 
             try admin.leasectl.must("node", "remove", "n3", "--force", "--wait", "--timeout", "30")
             try await lab.expectMail(to: admin, from: [member, shop], arrives: [member])

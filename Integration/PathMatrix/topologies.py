@@ -214,7 +214,7 @@ TOPOLOGIES = {
     "wg-own-port": Topology("wireguard", partial(sites, flags="--wireguard-port 51820"), "direct"),
     "wg-pppoe": Topology("wireguard", partial(narrow, build=sites), "direct"),
     "wg-pppoe-relay": Topology("wireguard", partial(narrow, build=partial(sites, kind="symmetric")), "relayed"),
-    "wg-no-relay": Topology("wireguard", partial(sites, kind="symmetric", first="--no-relay"), finding="path-none"),
+    "wg-no-relay": Topology("wireguard", partial(sites, kind="symmetric", first="--no-relay"), finding="no-path"),
     "auto-lan": Topology("auto", lan, "lan"),
     "auto-lan-filter": Topology("auto", partial(unkind_lan, rules=FILTER), "lan", trial=trials.stays_in_tunnel),
     "auto-lan-repeater": Topology("auto", partial(unkind_lan, rules=REPEATER), "lan", trial=trials.stays_in_tunnel),

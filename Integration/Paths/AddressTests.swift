@@ -69,7 +69,7 @@ extension Integration {
             let tap = try PacketTap(in: node.namespace)
             try lab.renumber(to: "192.168.178")
             try await waitUntil("the peer is missed", node.leasectl.status()) { $0.peers.unreachable == 1 }
-            try await lab.administrator.fix("peer-unreachable", on: node) { fix, _ in
+            try await lab.administrator.fix("down", on: node) { fix, _ in
                 #expect(!tap.take().contains { $0.target.hasPrefix("239.") })
                 #expect(fix.hasSuffix("run here: feltd up --join ADDRESS"))
                 node.options.join = ["192.168.178.1"]

@@ -82,6 +82,22 @@ extension Integration {
             try machine.mustRun(["sh", "-c", "cat /etc/felt/*"]).output
         }
 
+        @Test func `a stored relay-ports is left out, and --unset removes it`() async throws {
+            let (lab, machine) = try await member()
+            let text = #"{"name": "shop", "join": "file:/etc/felt/token", "relay-ports": "51900-51909"}"#
+            try writeText(text, to: "\(machine.node.folder)/etc/felt/feltd.json")
+            let restart = try paste("systemctl stop feltd.service; systemctl start feltd.service", on: machine)
+            try #require(restart.succeeded, "\(restart)")
+            try await machine.node.waitReady()
+            #expect(machine.node.log.contains("setting-left-out"))
+            let (near, far) = (try lab.nodes[0].addPod(), try machine.node.addPod())
+            try await waitUntil("the pods reach each other", near.ping(far)) { $0.succeeded }
+
+            let up = try paste("feltd up --unset relay-ports", on: machine)
+            #expect(up.succeeded, "\(up)")
+            #expect(try !stored(on: machine).contains("relay-ports"))
+        }
+
         @Test func `a setting that can be seen to fail is refused, and feltd is left alone`() async throws {
             let (lab, machine) = try await member()
             let other = try machine.start(["socat", "-u", "UDP6-RECV:9000", "-"], log: "\(lab.folder)/socat")

@@ -125,17 +125,19 @@ extension Integration {
             let site = try await FilteredSite { try $0.giveNFT(nil) }
             let node = site.node
             try await site.expectOnlyMembers()
-            let script =
-                "#!/bin/sh\necho $$ >\(node.folder)/hangs\n[ \"$1\" = --json ] && exec /bin/sleep 100\nexit 1\n"
+            let calls = "\(node.folder)/calls"
+            let script = "#!/bin/sh\necho \"$*\" >>\(calls)\n[ \"$1\" = --json ] && exec /bin/sleep 100\nexit 1\n"
+            try writeText("", to: calls)
             try writeText(script, to: "\(node.folder)/bin/nft", mode: 0o755)
             try node.namespace.run("nft", "table inet other { chain c { }; }")
-            try await waitUntil("nft hangs", fileExists("\(node.folder)/hangs")) { $0 }
-            let process = try readText("\(node.folder)/hangs")
+            try await waitUntil("nft hangs", readText(calls)) { $0.contains("--json") }
+            let before = try readText(calls)
             try node.namespace.run("nft", "delete table ip felt")
             try await waitUntil("the table is back", node.namespace.run("nft", "list tables").output) {
                 $0.contains("ip felt")
             }
-            #expect(try readText("\(node.folder)/hangs") == process)
+            let after = try readText(calls)
+            #expect(after == before)
             try await site.expectOnlyMembers()
         }
 

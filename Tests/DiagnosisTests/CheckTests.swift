@@ -30,6 +30,18 @@ import Testing
         #expect(Self.ids { _ in }.isEmpty)
     }
 
+    @Test func `an admin whose recovery line was never shown is told to save it`() {
+        var facts = Facts()
+        facts.status = StatusInfo(
+            cluster: "1", node: "hq", nodeID: "0", ready: true, lease: nil, backend: "vxlan", state: "idle",
+            peers: .init(), pool: .init(total: 9, used: 1), dataplane: .init(inSync: true, desired: 0),
+            store: .init(path: "", writes: 0))
+        facts.status?.access = AccessStatus(admin: "hq", version: 1, refusal: nil)
+        #expect(DaemonChecks.recovery(facts) == nil)
+        facts.status?.access?.lacksRecoveryLine = true
+        #expect(DaemonChecks.recovery(facts)?.fix.contains("access recovery-line") == true)
+    }
+
     @Test func `a routing rule that takes the packets to all peers has one fix`() {
         var path = PathInfo(.missing, cause: .diverted)
         path.fault = true

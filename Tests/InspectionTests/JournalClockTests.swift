@@ -32,7 +32,8 @@ import Testing
 
     @Test(arguments: [10, now - 100, now + 1e9, -1e300, 1e300])
     func `a time that cannot be right is marked, and selected if the event may be young enough`(time: Double) throws {
-        let event = try #require(clock.events([entry("earlier", at: 10, time: time)]).first)
+        let events = clock.events([entry("earlier", at: 10, time: time), entry("present", at: 0, time: nil)])
+        let event = try #require(events.first)
         #expect(event.ageText == "?")
         #expect(EventSelection(sinceSeconds: 700).includes(event))
         #expect(!EventSelection(sinceSeconds: 500).includes(event))
@@ -43,6 +44,7 @@ import Testing
             entry("earlier", at: 500, time: Self.now - 100), entry("present", at: 590, time: nil),
         ])
         #expect(events.map(\.ageSeconds) == [100, 10])
+        #expect(clock.events([entry("earlier", at: 500, time: Self.now - 100)]).map(\.ageSeconds) == [100])
     }
 
     @Test func `an event without a time is at least as old as the next one`() throws {

@@ -28,7 +28,7 @@ package struct JournalClock {
         let entries = written.map { ($0.event, $0.bootID) } + unwritten.map { ($0, bootID) }
         var bootTimes = [bootID: unixTime - bootSeconds]
         // A guest's boot clock is its host's, so only its own first event shows how long ago it has booted at least.
-        let uptime = bootSeconds - Double(entries.first { $0.1 == bootID }?.0.bootSeconds ?? 0)
+        let uptime = entries.first { $0.1 == bootID }.map { bootSeconds - Double($0.0.bootSeconds) } ?? 0
         var minAge = uptime
         var events: [EventInfo] = []
         for (stored, boot) in entries.reversed() {

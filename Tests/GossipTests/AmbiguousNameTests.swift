@@ -258,8 +258,8 @@ private struct WatchedNames {
     }
 
     @Test(arguments: [
-        (NewsDelay(), 1), (NewsDelay(roundTrip: .milliseconds(700)), 10), (NewsDelay(isMetered: true), 90),
-        (NewsDelay(isHereMetered: true), 90),
+        (NewsDelay(), 1), (NewsDelay(roundTrip: .milliseconds(700)), 10), (NewsDelay(isMetered: true), 15),
+        (NewsDelay(isHereMetered: true), 15),
     ])
     func `the news of a move may be as late as the link makes it`(delay: NewsDelay, limit: Double) {
         for (overlap, answer) in [(limit * 0.9, [2]), (limit * 1.1, [])] {
@@ -273,12 +273,15 @@ private struct WatchedNames {
         }
     }
 
-    @Test(arguments: [(false, 12, 14, [2]), (false, 12, 8, []), (true, 300, 400, [2]), (true, 500, 600, [])])
+    @Test(arguments: [
+        (NewsDelay(), 12, 14, [2]), (NewsDelay(), 12, 8, []), (NewsDelay(isMetered: true), 300, 400, [2]),
+        (NewsDelay(isMetered: true), 500, 600, []), (NewsDelay(isHereMetered: true), 130, 400, [2]),
+    ])
     func `a crash is a failover unless the machine has run beside the other`(
-        isMetered: Bool, noticedAfter: Double, lastHeard: Double, answer: [Int]
+        delay: NewsDelay, noticedAfter: Double, lastHeard: Double, answer: [Int]
     ) {
         var names = WatchedNames()
-        names.delay = NewsDelay(isMetered: isMetered)
+        names.delay = delay
         names.run("db", on: 1)
         names.wait(600)
         names.run("db", on: 2)

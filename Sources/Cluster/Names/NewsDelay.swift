@@ -14,8 +14,11 @@ package struct NewsDelay: Equatable, Sendable {
     /// - Parameter isHereMetered: whether this machine's own uplink is metered.
     package init(roundTrip: Duration? = nil, isMetered: Bool = false, isHereMetered: Bool = false) {
         let isSlow = roundTrip ?? .zero >= Self.slowRoundTrip
-        // Across a metered uplink, a list takes up to a minute, and a failure is noticed after five.
-        list = .seconds(isMetered || isHereMetered ? 90 : isSlow ? 10 : 1)
-        failure = .seconds(isMetered ? 360 : 30)
+        let crossesMeteredUplink = isMetered || isHereMetered
+        // Across a metered uplink, a list waits five seconds. One that keeps changing waits longer, but allowing for that
+        // would hand the name over after a real overlap.
+        list = .seconds(crossesMeteredUplink ? 15 : isSlow ? 10 : 1)
+        // The two ends of that uplink exchange liveness only at a check-in.
+        failure = .seconds(crossesMeteredUplink ? 360 : 30)
     }
 }

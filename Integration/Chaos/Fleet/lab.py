@@ -271,6 +271,8 @@ class Lab:
         computer = self.computers[name]
         for _ in range(3):
             findings = json.loads(computer.attempt("leasectl doctor -o json").stdout)["findings"]
+            # The lab has no packages, and `upgrade` is a step of its own.
+            findings = [finding for finding in findings if finding["code"] != "versions-differ"]
             cures = [finding["fix"] for finding in findings if not re.match("ssh |#|$", finding.get("fix", ""))]
             for cure in dict.fromkeys(cures):
                 self.on(name, cure)

@@ -55,7 +55,10 @@ import Testing
     }
 
     @Test func `an unknown code is refused with the nearest one, and an unknown machine gets a note`() throws {
-        for (typed, advice) in [":dwon": "`down`", "shop2:path-nat": "`no-path`", "shop2:": "write MACHINE"] {
+        let hints = [
+            ":dwon": "`down`", "shop2:path-nat": "`no-path`", ":peer-unreachable": "`codes`", "shop2:": "write",
+        ]
+        for (typed, advice) in hints {
             let run = try status("--all --ignore \(typed)")
             #expect(run.status == 64)
             #expect(run.errors.contains(advice))

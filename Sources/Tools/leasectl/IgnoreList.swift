@@ -28,7 +28,9 @@ struct IgnoreRule {
         guard let code, !known.contains(code) else { return }
         // doctor's more exact forms lead to the code that `status` shows.
         let distances = shown.map { ($0.name.difference(from: code.prefix(40)).count, $0.code) }
-        throw wrong("status has no code \(quoted(code)); did you mean `\(distances.min(by: <)?.1 ?? "")`?")
+        let nearest = distances.filter { $0.0 <= 4 }.min(by: <)?.1
+        let advice = nearest.map { "did you mean `\($0)`?" } ?? "`status --all -o json` shows each machine's `codes`"
+        throw wrong("status has no code \(quoted(code)); \(advice)")
     }
 }
 

@@ -96,6 +96,9 @@ extension Integration {
             let up = try paste("feltd up --unset relay-ports", on: machine)
             #expect(up.succeeded, "\(up)")
             #expect(try !stored(on: machine).contains("relay-ports"))
+            let again = try paste("feltd up --relay-ports 51900-51909", on: machine)
+            #expect(again.succeeded, "\(again)")
+            #expect(try !stored(on: machine).contains("relay-ports"))
         }
 
         @Test func `a setting that can be seen to fail is refused, and feltd is left alone`() async throws {

@@ -57,7 +57,7 @@ package struct ServiceFiles: Sendable {
             JSONValue.object(try ConfigurationFile(path: path).members)
         }
         var (edit, file) = (Edit(), stored ?? .object([]))
-        let rows = Setting.table.filter { ![.config, .join].contains($0.setting) && flags[$0.setting] != nil }
+        let rows = Setting.documented.filter { ![.config, .join].contains($0.setting) && flags[$0.setting] != nil }
         for row in rows { file[row.setting.rawValue] = row.kind.json(flags[row.setting] ?? []) }
         for setting in unset { file[setting.rawValue] = nil }
         if flags[.join] != nil { file[Setting.join.rawValue] = join(joins, standing, stored: stored, &edit) }

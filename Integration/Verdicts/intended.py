@@ -73,7 +73,11 @@ def fence(setup: Setup, family: Family) -> list[Rule]:
     leaves = f"{ip} daddr {family.network} {ip} daddr != {family.subnet}"
     leaves += f" oifname != {names(['lo', setup.tunnel, *setup.trusted_bridges])}"
     sources = [f"{ip} saddr != {family.network}", f"{ip} saddr {family.subnet}"]
-    return [Rule("fence", "postrouting", f"{leaves} {source}", 'counter name "cleartext" drop') for source in sources]
+    drops = [Rule("fence", "postrouting", f"{leaves} {source}", 'counter name "cleartext" drop') for source in sources]
+    if family is IPV6:
+        return drops
+    # Both builds drop a redirect for this machine's subnet first, and do not count it.
+    return [Rule("fence", "postrouting", f"{leaves} icmp type redirect @th,192,24 0x0af401", "drop"), *drops]
 
 
 def other_networks(setup: Setup, family: Family) -> list[Rule]:
@@ -140,13 +144,15 @@ def forged_hosts(setup: Setup, family: Family) -> list[Rule]:
         is_for_cluster = f"{ip} daddr {family.network}"
         if is_inside:
             # Auto checks the cluster's sources whatever their destination.
-            packets = [away if AUTO in setup.flags else f"{away} {is_for_cluster}"]
+            routed = bridged = [away if AUTO in setup.flags else f"{away} {is_for_cluster}"]
         else:
-            packets = [f"{away} {is_for_cluster} {call}" for call in CALLS]
-        places = [([setup.uplink, "eth1", "cali0"], OUTSIDER), (setup.untrusted_bridges, ONLY_BRIDGED)]
+            routed = [f"{away} {is_for_cluster} {call}" for call in CALLS]
+            # On an untrusted bridge, even an answer needs a route back.
+            bridged = [f"{away} {is_for_cluster}"]
+        places = [([setup.uplink, "eth1", "cali0"], routed, OUTSIDER), (setup.untrusted_bridges, bridged, ONLY_BRIDGED)]
         rules += [
             Rule("forged_host", "prerouting", f"iifname {names(interfaces)} {packet}", verdict)
-            for interfaces, verdict in places
+            for interfaces, packets, verdict in places
             for packet in packets
             if interfaces
         ]

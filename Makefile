@@ -1,4 +1,4 @@
-# `make help` lists the main targets. They need the Swift toolchain, and root to install packages and to make namespaces.
+# `make help` lists the targets. They need the Swift toolchain, and root to install packages and to make namespaces.
 $(if $(word 2,$(CURDIR)),$(error The path "$(CURDIR)" contains a space; move the clone to a folder without one))
 
 .DEFAULT_GOAL = help
@@ -30,15 +30,15 @@ PROGRAMS = $(addprefix $(RELEASE)/,feltd leasectl felt-web)
 
 include $(addprefix Make/,system.mk dependencies.mk tests.mk proofs.mk checks.mk benchmarks.mk packages.mk)
 
-help:
-	@awk -F ':.* ## ' '/^[a-z-]+:.* ## / { printf "make %-17s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
-	@echo "Documentation/internals/testing.md lists all targets."
+help: ## this list
+	@awk -F ':.* ## ' 'FNR == 1 && NR > 1 { title = "\n" substr($$0, 3) "\n" } \
+	    /^[a-z][a-z0-9 -]*:.* ## / { printf "%s  %-30s %s\n", title, $$1, $$2; title = "" }' $(MAKEFILE_LIST)
 
-build: deps ## the release programs, in .build/release
+build: deps ## the release programs, in .build/release; DEBUG_INFO=dwarf keeps debug information
 	$(SWIFT_RELEASE)
 
 # Only what is installed: no simulator, and no support for tests.
-programs: deps
+programs: deps ## only the three programs that are installed
 	FELT_BUILD=programs $(SWIFT_RELEASE)
 
 test: may-create-namespaces unit-test ## unit tests, simulations, and the demo as a test of real daemons

@@ -4,7 +4,7 @@
 
 # Runs in its own network namespaces for about twenty minutes. Prints the results and writes them as JSON.
 BENCH_PACKAGES = gcc libc6-dev iptables wireguard-tools systemd dnsmasq-base
-bench-dataplane: build
+bench-dataplane: build ## the cost of a packet, and of changes to the kernel
 	@$(call APT_INSTALL,$(BENCH_PACKAGES))
 	mkdir -p .build/bench
 	Benchmarks/packets.py --feltd $(RELEASE)/feltd --json .build/bench/packets.json
@@ -17,23 +17,23 @@ bench-dataplane: build
 	Benchmarks/dataplane.py --programs $(RELEASE) --json .build/bench/dataplane.json
 
 # Measures how soon a new machine's containers are reachable. Measures flannel too if flanneld and etcd are in PATH.
-bench-join: build
+bench-join: build ## how soon a new machine's containers are reachable
 	Benchmarks/join.py --feltd $(RELEASE)/feltd --json .build/bench-join.json
 
 # Compares this build with the last release, and its gossip with serf, in turns. Fails if a figure is worse than the
 # release's by more than noise. Takes about 30 minutes.
 BENCH_ROUNDS = 5
-bench-release: build $(lastword $(FORMER_FOLDERS))/feltd
+bench-release: build $(lastword $(FORMER_FOLDERS))/feltd ## compares with the last release and with serf
 	@$(call APT_INSTALL,$(BENCH_PACKAGES) serf python3-msgpack)
 	/usr/bin/python3 Benchmarks/release.py --programs $(RELEASE) --rounds $(BENCH_ROUNDS) \
 	    --former $(lastword $(FORMER))=$(lastword $(FORMER_FOLDERS))
 
 # Measures what containers' names cost and how fast they spread, on 30 machines.
-bench-names: build
+bench-names: build ## what names cost, and how fast they spread
 	Benchmarks/names.py --programs $(RELEASE)
 
 # Counts an idle site's bytes at its router, in 15 minutes. UPLINK takes the options of Benchmarks/uplink.py.
-bench-uplink: test-deps build
+bench-uplink: test-deps build ## an idle site's bytes
 	@$(call APT_INSTALL,python3-cryptography)
 	Integration/with-wireguard /usr/bin/python3 Benchmarks/uplink.py $(RELEASE) $(UPLINK)
 
@@ -42,15 +42,15 @@ ROUNDS = 3
 NODES = 16 64
 QUIET = 60
 
-bench-gossip: build
+bench-gossip: build ## gossip beside serf
 	@$(call APT_INSTALL,serf python3-msgpack)
 	/usr/bin/python3 Benchmarks/gossip/bench.py --feltd $(RELEASE)/feltd --nodes $(NODES) --rounds $(ROUNDS) --quiet $(QUIET) \
 	    --json .build/bench-gossip.json
 
-bench-gossip-scale: build
+bench-gossip-scale: build ## gossip among up to 150 daemons
 	python3 Benchmarks/gossip/bench.py --feltd $(RELEASE)/feltd --alone --nodes 16 64 100 150 --rounds 1 --changes 10 \
 	    --kills 1 --cut 0 --quiet 0 --busy 0 --json .build/bench-gossip-scale.json
 
 # Measures what 64 daemons write to disk while they are idle for ten minutes, and then under churn.
-idle-writes: build
+idle-writes: build ## what idle daemons write to disk
 	Benchmarks/idle-writes

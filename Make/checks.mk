@@ -10,23 +10,23 @@ lint-deps: has-apt
 	@[ -x .build/linters/bin/pip ] || python3 -m venv .build/linters
 	@.build/linters/bin/pip install --quiet --disable-pip-version-check $(LINTERS)
 
-lint: lint-swift lint-scripts lint-warnings ## checks the formatting and the scripts, and fails on a compiler's warning
+lint: lint-swift lint-scripts lint-warnings ## the next three
 
 # In its own folder, because other flags would make the next `make test` compile everything again.
 lint-warnings: SCRATCH = .build/lint
-lint-warnings: deps
+lint-warnings: deps ## fails on a compiler's warning
 	FELT_WARNINGS_ARE_ERRORS=1 $(SWIFT_DEBUG) --build-tests --scratch-path $(SCRATCH)
 
-lint-swift: has-swift
+lint-swift: has-swift ## the formatting
 	swift format lint --strict --recursive $(SOURCES)
 	.ci/lint-assignments $(SOURCES)
 
-lint-scripts: lint-deps
+lint-scripts: lint-deps ## shellcheck, ruff and mypy
 	.ci/lint-scripts
 
 # The full Foundation would add 44 MB of ICU to small machines. felt-web is larger because of its HTTP server.
 # Releases are built on Debian 12, so there a symbol that would stop the release workflow fails now.
-size: build
+size: build ## the programs' sizes
 	! grep -qsx VERSION_CODENAME=bookworm /etc/os-release || Packaging/scripts/check-libraries.sh $(PROGRAMS)
 	@for limit in feltd:31000000 leasectl:28000000 felt-web:34000000; do \
 	    program=$${limit%:*}; limit=$${limit#*:}; \

@@ -30,8 +30,9 @@ extension Integration {
                 !target.hasSuffix("deps") && target != "runtimes"
                     && !["has-", "is-", "may-"].contains(where: target.hasPrefix)
             }
-            let terms = try DocumentationPage(topic: "internals/testing").terms(under: "Targets")
-            let listed = terms.filter { !$0.hasPrefix(".ci/") }.map { $0.replacing("make ", with: "") }
+            let help = try Command.mustRun(["make", "--no-print-directory", "--directory", folder, "help"]).output
+            let names = help.split(separator: "\n").compactMap { $0.prefixMatch(of: /  (.+?)  /)?.1 }
+            let listed = names.flatMap { $0.split(separator: " ") }.map(String.init)
             #expect(difference("targets", expected: Set(targets), observed: Set(listed)) == nil)
         }
 

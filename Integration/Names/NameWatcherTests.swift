@@ -204,7 +204,7 @@ extension Integration {
             #expect(files.isAbandoned(source: "podman"))
         }
 
-        @Test func `CNI's results count while their namespace exists, and doctor misses a dead watcher`() async throws {
+        @Test func `CNI's results count while their namespace exists, and doctor finds a dead watcher`() async throws {
             let lab = try Lab(nodes: 1)
             let node = lab.nodes[0]
             let machine = try await Machine(node)
@@ -236,7 +236,7 @@ extension Integration {
             #expect(try node.names().map(\.shared) == [nil, nil])
             #expect(try node.doctor().finding("names-watcher-down") == nil && watcher.status == nil)
             try machine.end()
-            try await waitUntil("doctor misses it", node.doctor()) {
+            try await waitUntil("doctor reports it", node.doctor()) {
                 $0.finding("names-watcher-down")?.subject == "cni"
             }
             unlink("\(folder)/felt-shop-eth0")

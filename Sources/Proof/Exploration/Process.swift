@@ -37,7 +37,8 @@ struct Process {
     }
 
     /// Updates the facts.
-    /// - Returns: everything that decides what the process will do. Times count only as far as they do.
+    /// - Returns: the state's key: everything that decides what the process will do. Times are reduced to the
+    ///   differences that can change a decision, so that equivalent states get the same key.
     mutating func summarise(_ cast: Cast, _ vocabulary: inout Vocabulary) -> [UInt64] {
         records = ledger.table.all.map { vocabulary.records.number(of: $0) }.sorted()
         revocations = ledger.table.revocations.values.map { vocabulary.revocations.number(of: $0) }.sorted()
@@ -74,7 +75,8 @@ struct Process {
         return key + [.max] + records.map { UInt64($0) } + [.max] + revocations.map { UInt64($0) }
     }
 
-    /// The absent nodes, the longest absent first, with the time as far as it decides anything; and the vote.
+    /// Returns the key's part for absent nodes. It lists them, the longest absent first, each with its rounded time of
+    /// absence. Then come the node whose subnet may be reclaimed, and the nodes that agree.
     private mutating func summariseAbsences(_ cast: Cast) -> [UInt64] {
         let absent = cast.nodeIDs.compactMap { nodeID in ledger.lastHeard(nodeID).map { (nodeID, $0) } }
             .sorted { ($0.1, $0.0) < ($1.1, $1.0) }

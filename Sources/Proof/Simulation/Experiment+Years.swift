@@ -6,8 +6,8 @@ internal import LeaseLedger
 /// A cluster in which a few machines last while tens of thousands come and go.
 extension Experiment {
     /// How many times faster than real life the machines come and go. Two years take 17.5 hours of virtual time.
-    static let haste = 1_000
-    private static let day = Duration.seconds(86_400) / haste
+    static let speedUp = 1_000
+    private static let day = Duration.seconds(86_400) / speedUp
     private static let between = Duration.milliseconds(1_577)
 
     /// A new machine joins every 1.6 s: every 26 minutes of real life, 40,000 in two years. It lives for some hours of
@@ -41,10 +41,10 @@ extension Experiment {
             if number % 2 == 0, let last = living.last { cluster.give(.ledger(.endpointAttached), to: last.index) }
             living.append((newcomer, cluster.now + .seconds(Int.random(in: 4...12, using: &random))))
             if number % 16 == 0 { expectWelcome(of: newcomer, lasting) }
-            if number % 2_000 == 0 { recordStock(of: lasting, since: began) }
+            if number % 2_000 == 0 { takeSample(of: lasting, since: began) }
         }
         for remaining in living { cluster.retire(remaining.index) }
-        recordStock(of: lasting, since: began)
+        takeSample(of: lasting, since: began)
     }
 
     private mutating func expectWelcome(of newcomer: Int, _ lasting: Int) {
@@ -85,20 +85,20 @@ extension Experiment {
         if let returned { heals.append(returned) }
     }
 
-    private mutating func recordStock(of lasting: Int, since began: Instant) {
+    private mutating func takeSample(of lasting: Int, since began: Instant) {
         cluster.forgetRetired()
-        let recent = Report.Measure(Array(joins.dropFirst(joinsInStock)))
-        joinsInStock = joins.count
+        let recent = Report.Measure(Array(joins.dropFirst(sampledJoins)))
+        sampledJoins = joins.count
         let largest = cluster.nodes.prefix(lasting).compactMap(\.gossip).max {
             ($0.ledger?.table.count ?? 0) < ($1.ledger?.table.count ?? 0)
         }
         guard let largest, let table = largest.ledger?.table else { return }
-        let stock = Stock(
+        let sample = StateSample(
             days: Int((cluster.now - began) / Self.day), machines: cluster.nodes.count, records: table.count,
-            revocations: table.revocations.count, members: largest.members.count, memory: Stock.residentMemory,
+            revocations: table.revocations.count, members: largest.members.count, memory: StateSample.residentMemory,
             join: recent)
-        stocks.append(stock)
-        progress(stock)
+        samples.append(sample)
+        progress(sample)
     }
 }
 
@@ -111,7 +111,7 @@ private struct Traveller {
 }
 
 /// A count of the entries that a lasting machine still stores after many other machines have come and gone.
-package struct Stock: Encodable, Sendable {
+package struct StateSample: Encodable, Sendable {
     /// Simulated days.
     package let days: Int
     package let machines: Int
@@ -120,7 +120,7 @@ package struct Stock: Encodable, Sendable {
     package let members: Int
     /// The resident memory of the whole simulation, in KiB. Zero if the kernel does not tell.
     package let memory: Int
-    /// How long machines took to join since the last stock, in seconds.
+    /// How long machines took to join since the last sample, in seconds.
     package let join: Report.Measure?
 
     fileprivate static var residentMemory: Int {

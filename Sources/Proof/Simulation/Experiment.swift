@@ -35,7 +35,7 @@ package struct Experiment {
         }
     }
 
-    /// A second, by each node. Without NAT it sends two.
+    /// How many datagrams an idle node may send in a second. Without NAT, it sends two.
     private static let maxIdlePackets = 6.0
 
     package let configuration: Configuration
@@ -46,11 +46,11 @@ package struct Experiment {
     var heals: [Double] = []
     /// How many datagrams each node sent until all had joined.
     var joinPackets: Double?
-    /// Samples of the lasting machines' stored entries, as the other machines come and go.
-    var stocks: [Stock] = []
-    var joinsInStock = 0
-    /// Reports each stock, because a simulation of years takes a while.
-    package var progress: (Stock) -> Void = { _ in }
+    /// How much the permanent machines store, sampled while other machines come and go.
+    var samples: [StateSample] = []
+    var sampledJoins = 0
+    /// Reports each sample, because a simulation of years takes a while.
+    package var progress: (StateSample) -> Void = { _ in }
 
     package init(_ configuration: Configuration) throws {
         self.configuration = configuration
@@ -67,7 +67,7 @@ package struct Experiment {
         cluster.hasDoors = [.removal, .theft].contains(configuration.scenario)
         cluster.mutant = configuration.mutant
         if configuration.scenario == .years {
-            cluster.lifetimes = .shortened(by: Self.haste)
+            cluster.lifetimes = .shortened(by: Self.speedUp)
             cluster.reclaimAfter = .seconds(1)
         }
         cluster.network.loss = configuration.loss
@@ -97,8 +97,8 @@ package struct Experiment {
     /// Whether some machines find no subnet.
     private var isFull: Bool { configuration.scenario == .fullPool || configuration.scenario == .pressure }
 
-    /// The extra time that a cluster with metered nodes may take: a contact's verdict needs five minutes, and the next
-    /// roll two.
+    /// How much longer a cluster with metered nodes may take to settle. A contact needs five minutes to declare such a
+    /// node down, and the other metered nodes hear of it at their next check-in, up to two minutes later.
     var grace: Duration { configuration.metered > 0 ? .seconds(420) : .zero }
 
     var seeds: [Int] { Array(0..<min(3, configuration.nodes)) }

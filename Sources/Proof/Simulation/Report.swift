@@ -65,7 +65,7 @@ package struct Report: Encodable, Sendable {
     package let falseSuspicions: Int
     package let nodeHours: Double
     package let yields: Int
-    package let stocks: [Stock]
+    package let samples: [StateSample]
     package let load: Load
     package let violations: [String]
     /// The command that repeats the run.
@@ -91,7 +91,7 @@ package struct Report: Encodable, Sendable {
         falseSuspicions = cluster.invariants.suspicionsOfHealthy
         nodeHours = load.seconds * Double(cluster.nodes.count) / 3_600
         yields = cluster.invariants.yields
-        stocks = experiment.stocks
+        samples = experiment.samples
         self.load = load
         violations = cluster.invariants.violations
         command = configuration.command

@@ -31,14 +31,14 @@ struct ReportTable {
         lines.append(
             "false failures \(report.falseFailures) (\(report.falseVerdicts) verdicts) in \(rounded(report.nodeHours)) "
                 + "node-hours, false suspicions \(report.falseSuspicions), yields \(report.yields)")
-        if !report.stocks.isEmpty {
+        if !report.samples.isEmpty {
             lines.append(
                 row("KEPT AFTER", ["MACHINES", "RECORDS", "REVOKED", "MEMBERS", "MEMORY/MIB", "JOIN", "WORST"]))
         }
-        for stock in report.stocks {
-            let kept = [stock.machines, stock.records, stock.revocations, stock.members, stock.memory >> 10]
-            let joins = stock.join.map { [rounded($0.median), rounded($0.worst)] } ?? []
-            lines.append(row("\(stock.days) days", kept.map { "\($0)" } + joins))
+        for sample in report.samples {
+            let kept = [sample.machines, sample.records, sample.revocations, sample.members, sample.memory >> 10]
+            let joins = sample.join.map { [rounded($0.median), rounded($0.worst)] } ?? []
+            lines.append(row("\(sample.days) days", kept.map { "\($0)" } + joins))
         }
         for violation in report.violations { lines.append("VIOLATION \(violation)") }
         if !report.violations.isEmpty { lines.append("reproduce: \(report.command)") }
@@ -55,7 +55,7 @@ struct ReportTable {
     }
 }
 
-extension Stock {
+extension StateSample {
     /// Progress of a long simulation.
     var line: String {
         let joins = join.map { ", joins in \(rounded($0.median)) s, \(rounded($0.worst)) s at worst" } ?? ""

@@ -27,8 +27,8 @@ struct Run: ParsableCommand {
 
     func run() throws {
         var experiment = try Experiment(configuration())
-        experiment.progress = { stock in
-            let line = stock.line + "\n"
+        experiment.progress = { sample in
+            let line = sample.line + "\n"
             _ = write(STDERR_FILENO, line, line.utf8.count)
         }
         let report = experiment.run()

@@ -8,10 +8,10 @@ internal import POSIX
 /// Docker's daemon.json, with defaults that give every network of a Compose project a part of the machine's lease.
 struct DockerDefaults {
     private let path: String
-    /// Where the file is, if the path is a link.
-    let place: String
-    /// The file's present text. Nil if there is none.
-    let present: [UInt8]?
+    /// The path after following symbolic links.
+    let resolvedPath: String
+    /// The file's contents before the change. Nil if it does not exist.
+    let contents: [UInt8]?
     let mode: mode_t
     /// Whether the file may be replaced. False for a device, such as /dev/null.
     private var isReplaceable = true
@@ -24,11 +24,11 @@ struct DockerDefaults {
     init(reading path: String, earlierPools: [IPv4Block]) throws {
         self.earlierPools = earlierPools
         self.path = path
-        place = Files.resolved(path)
+        resolvedPath = Files.resolved(path)
         do throws(SystemFailure) {
             let file = try Descriptor(opening: path, flags: O_RDONLY)
             let (status, bytes) = (try file.status(), try file.read(limit: 1 << 20))
-            present = bytes
+            contents = bytes
             mode = status.st_mode & 0o777
             isReplaceable = status.st_mode & S_IFMT == S_IFREG
         } catch {
@@ -36,7 +36,7 @@ struct DockerDefaults {
                 throw DocumentError(
                     path, "cannot be read: \(error.reason); name Docker's configuration with --daemon-file")
             }
-            present = nil
+            contents = nil
             mode = 0o644
         }
     }
@@ -57,7 +57,7 @@ struct DockerDefaults {
     }
 
     private func parsed(by parse: ([UInt8]) throws -> JSONValue) throws -> JSONValue {
-        let text = InputFile.utf8(present ?? [])
+        let text = InputFile.utf8(contents ?? [])
         guard !text.allSatisfy({ $0 <= UInt8(ascii: " ") }) else { return .object([:]) }
         let found: JSONValue
         do { found = try parse(text) } catch { throw DocumentError(path, "\(error)") }
@@ -78,7 +78,7 @@ struct DockerDefaults {
 
     /// Throws if dockerd would not read the new file, or not start with it.
     private func check(_ daemon: DockerCommandLine, for lease: LeaseVariables) throws {
-        if let other = daemon["--config-file"], other.hasPrefix("/"), Files.resolved(other) != place {
+        if let other = daemon["--config-file"], other.hasPrefix("/"), Files.resolved(other) != resolvedPath {
             throw refusal("dockerd reads \(quoted(other)); name that file with --daemon-file")
         }
         guard isReplaceable else { throw refusal("it is not a regular file; give dockerd another --config-file") }
@@ -114,10 +114,10 @@ struct DockerDefaults {
     /// The file's new text. Keeps all other settings.
     /// - Parameters:
     ///   - release: dockerd's major version. dockerd does not start with an option that it does not know.
-    ///   - present: the address of docker0, with its length.
+    ///   - bridgeAddress: the address that docker0 has now, with its prefix length.
     func text(
         for lease: LeaseVariables, release: Int, isFirewallOfNftables: Bool, refusesIPv6: Bool,
-        dockerBridge present: String?
+        bridgeAddress: String?
     ) throws -> String {
         let length = Self.networkLength(in: lease.subnet)
         guard length <= 29 else {
@@ -129,7 +129,7 @@ struct DockerDefaults {
         var settings = try parsed { try JSONValue(parsing: $0) }
         let daemon = DockerCommandLine()
         try check(daemon, for: lease)
-        try placeDefaultBridge(in: &settings, outside: lease, daemon, at: present)
+        try placeDefaultBridge(in: &settings, outside: lease, daemon, at: bridgeAddress)
         // Earlier releases of Docker cannot divide an IPv6 pool.
         let ipv6 = release >= 27 && !refusesIPv6 ? lease.ipv6Subnet : nil
         let hadIPv6 =
@@ -146,7 +146,7 @@ struct DockerDefaults {
 
     /// docker0 must not use the lease, nor remember it from an earlier start.
     private func placeDefaultBridge(
-        in settings: inout JSONValue, outside lease: LeaseVariables, _ daemon: DockerCommandLine, at present: String?
+        in settings: inout JSONValue, outside lease: LeaseVariables, _ daemon: DockerCommandLine, at address: String?
     ) throws {
         // dockerd refuses an address for a bridge that the user names, and for "none".
         let namesBridge = daemon["--bridge"] != nil || settings.given("bridge") != nil
@@ -157,7 +157,7 @@ struct DockerDefaults {
             else {
                 throw refusal("docker0 has to leave \(lease.subnet); remove fixed-cidr and default-gateway first")
             }
-            settings["bip"] = .string(present ?? "172.17.0.1/16")
+            settings["bip"] = .string(address ?? "172.17.0.1/16")
         }
     }
 

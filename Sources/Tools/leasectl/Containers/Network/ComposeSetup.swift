@@ -23,13 +23,13 @@ struct ComposeSetup {
         let text = try file.text(
             for: lease, release: Int(version.prefix { $0 != "." }) ?? 0,
             isFirewallOfNftables: usesNftables, refusesIPv6: refusesIPv6,
-            dockerBridge: try lease.otherAddress(of: LeaseVariables.dockerBridge))
+            bridgeAddress: try lease.otherAddress(of: LeaseVariables.dockerBridge))
         if dryRun {
             Console.print(text)
             return nil
         }
         var result = NetworkResult(runtime: "docker", network: "every Compose project's", subnet: "\(lease.subnet)")
-        if Array(text.utf8) != file.present {
+        if Array(text.utf8) != file.contents {
             // dockerd does not start if an interface covers its whole pool.
             try lease.checkFree(forNetworksOf: DockerDefaults.networkLength(in: lease.subnet))
             try file.checkRoutes(over: lease, docker: ProgramVersion(in: version))
@@ -49,13 +49,13 @@ struct ComposeSetup {
     }
 
     private func replace(_ file: DockerDefaults, with text: String) throws {
-        try Files.makeDirectories(Files.parent(of: file.place))
+        try Files.makeDirectories(Files.parent(of: file.resolvedPath))
         if try !file.hasPool(of: lease) || !Files.exists(file.copy) {
             // Also if there was no file. Otherwise the next change would keep Felt's own text as the original.
-            try Files.write(file.present ?? Array("{}\n".utf8), to: file.copy, mode: file.mode)
+            try Files.write(file.contents ?? Array("{}\n".utf8), to: file.copy, mode: file.mode)
             Console.note("kept a copy of \(daemonFile) as \(file.copy)")
         }
-        try Files.write(Array(text.utf8), to: file.place, mode: file.mode)
+        try Files.write(Array(text.utf8), to: file.resolvedPath, mode: file.mode)
         if let previous = try file.otherPools(than: lease) {
             Console.note("replaced default-address-pools in \(daemonFile), which was \(previous)")
         }

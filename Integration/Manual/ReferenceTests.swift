@@ -31,7 +31,7 @@ extension Integration {
                     && !["has-", "is-", "may-"].contains(where: target.hasPrefix)
             }
             let help = try Command.mustRun(["make", "--no-print-directory", "--directory", folder, "help"]).output
-            let names = help.split(separator: "\n").compactMap { $0.prefixMatch(of: /  (.+?)  /)?.1 }
+            let names = help.split(separator: "\n").compactMap { $0.prefixMatch(of: /\s{2}(.+?)\s{2}/)?.1 }
             let listed = names.flatMap { $0.split(separator: " ") }.map(String.init)
             #expect(difference("targets", expected: Set(targets), observed: Set(listed)) == nil)
         }

@@ -32,6 +32,8 @@ extension Integration {
             try node.stop()
             try changeEvents("json = json_remove(json, '$.unixTime')")
             #expect(try events(since: age + 3_600).errors.contains("events without a time"))
+            // They are known to be older only than this boot's first event.
+            try await Task.sleep(for: .seconds(2))
             #expect(try !events(since: 1).errors.contains("events without a time"))
         }
 

@@ -158,6 +158,19 @@ extension Integration {
             }
         }
 
+        @Test func `a listener of an unrelated namespace with a container's address excuses no rule`() async throws {
+            let lab = try await Lab.cluster(nodes: 2)
+            let node = lab.nodes[0]
+            let pod = try node.addPod()
+            _ = try lab.nodes[1].addPod()
+            let nested = try lab.addNamespace("nested")
+            try nested.ip("link set lo up", "addr add \(pod.address)/32 dev lo")
+            let box = try await lab.mailbox(in: nested)
+            defer { withExtendedLifetime(box) {} }
+            try node.namespace.run("sh", "-euc", "iptables -t mangle -A FORWARD -i flannel.1 -p tcp -j DROP")
+            try lab.administrator.find("forward-drop", saying: ["tcp"], isAlone: true)
+        }
+
         @Test func `doctor names the owner's rule, also if a packet ends in its copy`() async throws {
             let lab = try await Lab.cluster(nodes: 2)
             let node = lab.nodes[0]

@@ -274,12 +274,20 @@ package struct NetlinkSocket: ~Copyable {
     /// link when the links are read.
     /// - Parameter descriptor: an open file of the other namespace.
     package mutating func knows(namespace descriptor: Int32) throws(NetlinkError) -> Bool {
-        // NETNSA_NSID and NETNSA_FD (linux/net_namespace.h).
-        let (number, file) = (1, 3)
-        let answer = try ask("read a namespace's number", RTM_GETNSID, UInt32(0)) { $0.put(file, descriptor) }.get()
-        return answer.attributes(after: 4).contains {
-            $0.type == number && $0.value.integer(at: 0, as: Int32.self) != -1
-        }
+        // NETNSA_FD (linux/net_namespace.h).
+        try knowsNamespace(attribute: 3, descriptor)
+    }
+
+    /// The same for the namespace of a process. This needs no permission to inspect the process.
+    package mutating func knowsNamespace(ofProcess process: Int32) throws(NetlinkError) -> Bool {
+        // NETNSA_PID.
+        try knowsNamespace(attribute: 2, process)
+    }
+
+    private mutating func knowsNamespace(attribute: Int, _ value: Int32) throws(NetlinkError) -> Bool {
+        let answer = try ask("read a namespace's number", RTM_GETNSID, UInt32(0)) { $0.put(attribute, value) }.get()
+        // NETNSA_NSID.
+        return answer.attributes(after: 4).contains { $0.type == 1 && $0.value.integer(at: 0, as: Int32.self) != -1 }
     }
 
     /// How the kernel would send a packet to an address. Nil if the address is unreachable.

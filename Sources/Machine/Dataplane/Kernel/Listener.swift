@@ -1,5 +1,6 @@
 package import Addressing
 internal import Glibc
+internal import Netlink
 internal import POSIX
 
 /// A port on which a container accepts connections or datagrams.
@@ -26,8 +27,12 @@ package struct Listener: Hashable, Sendable {
     package static func all(of containers: [IPv4Address]) -> [Listener] {
         var seen: Set = [Files.place(of: "/proc/thread-self/net/tcp")]
         var found: Set<Listener> = []
-        for process in Files.entries(of: "/proc") where Int32(process) != nil {
+        var netlink = try? NetlinkSocket()
+        _ = try? netlink?.links()
+        for process in Files.entries(of: "/proc").compactMap({ Int32($0) }) {
             guard seen.insert(Files.place(of: "/proc/\(process)/net/tcp")).inserted else { continue }
+            // A namespace without a link to this machine may use the same addresses, as a nested cluster's pods do.
+            guard (try? netlink?.knowsNamespace(ofProcess: process)) != false else { continue }
             func text(_ name: String) -> String {
                 let bytes = try? Descriptor(opening: "/proc/\(process)/net/\(name)", flags: O_RDONLY).read(
                     limit: 64 << 10)

@@ -32,8 +32,10 @@ extension Integration {
             try node.stop()
             try changeEvents("json = json_remove(json, '$.unixTime')")
             #expect(try events(since: age + 3_600).errors.contains("events without a time"))
-            // They are known to be older only than this boot's first event.
-            try await Task.sleep(for: .seconds(2))
+            // They are known to be older only than this boot's first event, and the restart has written none.
+            let boot = try readText("/proc/sys/kernel/random/boot_id").filter { !$0.isNewline }
+            let isLast = "number = (SELECT max(number) FROM events)"
+            try changeEvents("boot_id = '\(boot)', boot_seconds = \(uptime - 10) WHERE \(isLast)")
             #expect(try !events(since: 1).errors.contains("events without a time"))
         }
 

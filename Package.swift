@@ -79,6 +79,7 @@ let package = Package(
         .target(name: "DataPath", dependencies: ["Addressing", "LeaseLedger"], path: "Sources/Cluster/DataPath"),
 
         // Machine: this machine's disk and kernel.
+        .target(name: "Formats", dependencies: ["POSIX", "Addressing"], path: "Sources/Machine/Formats"),
         .target(
             name: "LeaseStore", dependencies: ["Addressing", "LeaseLedger", "POSIX", "CSQLite", crypto],
             path: "Sources/Machine/LeaseStore"),
@@ -88,32 +89,46 @@ let package = Package(
         .target(
             name: "Dataplane", dependencies: ["Addressing", "LeaseLedger", "DataPath", "Netlink", "POSIX"],
             path: "Sources/Machine/Dataplane"),
+        .target(
+            name: "StateFiles",
+            dependencies: ["POSIX", "Addressing", "LeaseLedger", "Formats", "LeaseStore", "Netlink", "Dataplane"],
+            path: "Sources/Machine/StateFiles"),
 
         // Daemon: the pure choice of paths, the event loop that connects all parts, and its socket for clients.
+        .target(name: "Problems", dependencies: ["Addressing", "Formats"], path: "Sources/Daemon/Problems"),
         .target(
-            name: "ControlAPI", dependencies: ["Addressing", "POSIX", "CRelease"], path: "Sources/Daemon/ControlAPI"),
+            name: "ControlAPI", dependencies: ["Addressing", "POSIX", "CRelease", "Formats", "Problems"],
+            path: "Sources/Daemon/ControlAPI"),
+        .target(
+            name: "Health", dependencies: ["Addressing", "Formats", "Problems", "ControlAPI"],
+            path: "Sources/Daemon/Health"),
         .target(
             name: "Inspection",
             dependencies: [
                 "Addressing", "LeaseLedger", "LeaseStore", "Netlink", "DataPath", "Dataplane", "ControlAPI", "POSIX",
+                "Formats", "Problems", "Health", "StateFiles",
             ],
             path: "Sources/Daemon/Inspection"),
         .target(
             name: "Routing",
             dependencies: [
                 "Addressing", "LeaseLedger", "Gossip", "Access", "Paths", "DataPath", "Dataplane", "Netlink",
-                "ControlAPI",
+                "ControlAPI", "Problems", "Health",
             ],
             path: "Sources/Daemon/Routing"),
         .target(
             name: "Agent",
             dependencies: [
                 "Addressing", "LeaseLedger", "Gossip", "Access", "Paths", "Names", "LeaseStore", "Dataplane", "Netlink",
-                "ControlAPI", "Inspection", "DataPath", "Routing", "POSIX", "CLinux", crypto, logging,
+                "ControlAPI", "Inspection", "DataPath", "Routing", "POSIX", "CLinux", "Formats", "Problems", "Health",
+                "StateFiles", crypto, logging,
             ], path: "Sources/Daemon/Agent"),
         .executableTarget(
             name: "feltd",
-            dependencies: ["Agent", "Addressing", "ControlAPI", "Inspection", "POSIX", argumentParser, logging],
+            dependencies: [
+                "Agent", "Addressing", "ControlAPI", "Inspection", "POSIX", "Formats", "Problems", "StateFiles",
+                "LeaseStore", "Health", argumentParser, logging,
+            ],
             path: "Sources/Daemon/feltd"),
 
         // Tools: for people.
@@ -121,19 +136,23 @@ let package = Package(
             name: "Diagnosis",
             dependencies: [
                 "Addressing", "LeaseStore", "LeaseLedger", "Netlink", "Dataplane", "ControlAPI", "Inspection", "POSIX",
-                "CLinux",
+                "CLinux", "Formats", "Problems", "Health", "StateFiles",
             ], path: "Sources/Tools/Diagnosis"),
         .target(
-            name: "Documents", dependencies: ["Addressing", "LeaseLedger", "LeaseStore", "ControlAPI", "POSIX"],
+            name: "Documents",
+            dependencies: ["Addressing", "LeaseLedger", "LeaseStore", "ControlAPI", "POSIX", "Formats"],
             path: "Sources/Tools/Documents"),
+        .target(name: "NameService", dependencies: ["Inspection"], path: "Sources/Tools/NameService"),
         .executableTarget(
             name: "leasectl",
             dependencies: [
                 "ControlAPI", "LeaseStore", "LeaseLedger", "Addressing", "Netlink", "Dataplane", "Inspection",
-                "Diagnosis", "Documents", "POSIX", argumentParser,
+                "Diagnosis", "Documents", "POSIX", "Formats", "Problems", "Health", "NameService", "StateFiles",
+                argumentParser,
             ], path: "Sources/Tools/leasectl"),
         .target(
-            name: "WebView", dependencies: ["ControlAPI", "Addressing"], path: "Sources/Tools/WebView",
+            name: "WebView", dependencies: ["ControlAPI", "Addressing", "Formats", "Problems", "Health"],
+            path: "Sources/Tools/WebView",
             resources: ["felt.css", "felt.js", "felt.svg"].map { .embedInCode("Assets/\($0)") }),
         .executableTarget(
             name: "felt-web",
@@ -166,7 +185,9 @@ let package = Package(
             name: "bench-entries", dependencies: ["Dataplane", "LeaseLedger", "Addressing"], path: "Benchmarks/entries"),
 
         .target(name: "TestSeed", path: "Tests/TestSeed"),
-        .target(name: "TestSupport", dependencies: ["ControlAPI", "Addressing"], path: "Tests/TestSupport"),
+        .target(
+            name: "TestSupport", dependencies: ["ControlAPI", "Addressing", "Formats", "Problems"],
+            path: "Tests/TestSupport"),
         // These two hold no tests. They import Testing, which a static release build lacks.
         .testTarget(name: "TestNeeds"),
         .testTarget(name: "NetworkTestSupport", dependencies: ["CLinux", "TestNeeds"]),
@@ -186,40 +207,51 @@ let package = Package(
         .testTarget(name: "NetlinkTests", dependencies: ["Netlink", "Addressing", "NetworkTestSupport"]),
         .testTarget(
             name: "DataplaneTests",
-            dependencies: ["Dataplane", "Netlink", "LeaseLedger", "Addressing", "NetworkTestSupport"]),
+            dependencies: [
+                "Dataplane", "Netlink", "LeaseLedger", "Addressing", "NetworkTestSupport", "POSIX", "DataPath",
+            ]),
         .testTarget(
             name: "InspectionTests",
             dependencies: [
                 "Inspection", "Dataplane", "Netlink", "LeaseLedger", "LeaseStore", "Addressing", "ControlAPI",
-                "NetworkTestSupport",
+                "NetworkTestSupport", "POSIX", "Formats", "Problems", "Health", "StateFiles",
             ]),
-        .testTarget(name: "ControlAPITests", dependencies: ["ControlAPI", "Addressing", "POSIX", "TestSupport"]),
-        .testTarget(name: "WebViewTests", dependencies: ["WebView", "ControlAPI", "Addressing", "TestSupport"]),
+        .testTarget(
+            name: "ControlAPITests",
+            dependencies: ["ControlAPI", "Addressing", "POSIX", "TestSupport", "Formats", "Problems", "Health"]),
+        .testTarget(
+            name: "WebViewTests",
+            dependencies: ["WebView", "ControlAPI", "Addressing", "TestSupport", "Formats", "Problems", "Health"]),
         .testTarget(
             name: "RoutingTests",
             dependencies: [
                 "Routing", "Gossip", "Paths", "DataPath", "Dataplane", "LeaseLedger", "Addressing", "ControlAPI",
+                "Problems",
             ]),
         .testTarget(
             name: "AgentTests",
             dependencies: [
                 "Agent", "Routing", "Gossip", "Access", "Paths", "LeaseLedger", "LeaseStore", "Dataplane", "Addressing",
-                "ControlAPI", "POSIX", "Simulation", "NetworkTestSupport", logging, crypto,
+                "ControlAPI", "POSIX", "Simulation", "NetworkTestSupport", "Names", "DataPath", "Formats", "Problems",
+                "Inspection", "StateFiles", crypto, logging,
             ]),
         .testTarget(
-            name: "DiagnosisTests", dependencies: ["Diagnosis", "Addressing", "ControlAPI", "POSIX", "TestSupport"]),
+            name: "DiagnosisTests",
+            dependencies: [
+                "Diagnosis", "Addressing", "ControlAPI", "POSIX", "TestSupport", "Formats", "Dataplane", "Problems",
+                "Health", "Inspection",
+            ]),
         .testTarget(
             name: "LeasectlTests",
             dependencies: [
                 "leasectl", "ControlAPI", "Documents", "Inspection", "LeaseStore", "LeaseLedger", "Addressing", "POSIX",
-                "TestSupport",
-                argumentParser,
+                "TestSupport", "Formats", "Problems", "Health", "NameService", "StateFiles", argumentParser,
             ]),
         .testTarget(
             name: "IntegrationTests",
             dependencies: [
                 "Addressing", "LeaseLedger", "LeaseStore", "Gossip", "Agent", "POSIX", "CLinux", "ControlAPI",
-                "TestSupport",
+                "TestSupport", "Formats", "Problems", "StateFiles",
             ],
             path: "Integration",
             exclude: [

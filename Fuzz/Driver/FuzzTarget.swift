@@ -2,6 +2,7 @@ internal import Addressing
 internal import Agent
 internal import ControlAPI
 internal import Dispatch
+internal import Formats
 internal import Gossip
 internal import LeaseLedger
 internal import Netlink

@@ -1,4 +1,4 @@
-internal import ControlAPI
+internal import NameService
 
 /// Passes the bytes through the names' relay, to a server that returns each query unchanged.
 enum QueryDriver {

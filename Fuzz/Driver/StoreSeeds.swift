@@ -1,6 +1,7 @@
 internal import Addressing
 internal import ControlAPI
 internal import Documents
+internal import Formats
 internal import LeaseLedger
 internal import LeaseStore
 

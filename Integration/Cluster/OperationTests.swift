@@ -1,5 +1,5 @@
 internal import Addressing
-internal import ControlAPI
+internal import Formats
 internal import Glibc
 import Testing
 

@@ -1,4 +1,3 @@
-internal import ControlAPI
 import Testing
 
 /// A project of the real Compose. Its services run busybox unless the test says otherwise.

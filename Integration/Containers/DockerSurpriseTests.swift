@@ -1,5 +1,5 @@
 internal import Addressing
-internal import ControlAPI
+internal import Problems
 internal import TestNeeds
 import Testing
 

@@ -1,4 +1,3 @@
-internal import ControlAPI
 internal import Glibc
 import Testing
 

@@ -1,6 +1,6 @@
 internal import Addressing
-internal import ControlAPI
 internal import Glibc
+internal import Problems
 import Testing
 
 extension Integration {

@@ -1,4 +1,3 @@
-internal import ControlAPI
 import Testing
 
 /// A managed cluster of a head office, which is its admin, and two shops. Each has a container with a mailbox.

@@ -1,4 +1,3 @@
-internal import ControlAPI
 import Testing
 
 extension Integration {

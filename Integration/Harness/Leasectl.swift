@@ -1,4 +1,5 @@
 internal import ControlAPI
+internal import Formats
 internal import FoundationEssentials
 
 /// Runs leasectl with one node's socket and database, in its namespace.

@@ -1,4 +1,4 @@
-internal import ControlAPI
+internal import Formats
 internal import FoundationEssentials
 
 /// A program's own description of its commands and options (--experimental-dump-help).

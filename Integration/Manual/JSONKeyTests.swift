@@ -1,4 +1,4 @@
-internal import ControlAPI
+internal import Formats
 import Testing
 
 extension Integration {

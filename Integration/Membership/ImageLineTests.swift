@@ -1,4 +1,3 @@
-internal import ControlAPI
 internal import TestNeeds
 import Testing
 

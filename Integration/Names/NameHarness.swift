@@ -1,5 +1,6 @@
 internal import Addressing
 internal import ControlAPI
+internal import StateFiles
 
 /// Programs that print a name's addresses as getaddrinfo(3) returns them, one for each C library. They are static, so
 /// they also run in containers.

@@ -1,5 +1,4 @@
 internal import Addressing
-internal import ControlAPI
 internal import Glibc
 import Testing
 

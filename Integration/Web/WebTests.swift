@@ -1,4 +1,4 @@
-internal import ControlAPI
+internal import Formats
 internal import TestNeeds
 internal import TestSupport
 import Testing

@@ -1,5 +1,6 @@
 import Addressing
 import ControlAPI
+import Formats
 import Testing
 
 @Suite struct AddressCodingTests {

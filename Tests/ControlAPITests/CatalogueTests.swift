@@ -1,5 +1,5 @@
-import ControlAPI
 import POSIX
+import Problems
 import Testing
 
 @Suite struct CatalogueTests {

@@ -1,6 +1,8 @@
 import Addressing
 import ControlAPI
+import Formats
 import POSIX
+import Problems
 import Testing
 
 @Suite struct FixTests {

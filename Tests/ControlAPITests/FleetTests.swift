@@ -1,5 +1,8 @@
 import Addressing
 import ControlAPI
+import Formats
+import Health
+import Problems
 import TestSupport
 import Testing
 

@@ -3,6 +3,7 @@ import TestSupport
 import Testing
 
 @testable import ControlAPI
+@testable import Formats
 
 @Suite struct InfoTests {
     static let lease = try? LeaseInfo(

@@ -1,6 +1,7 @@
 import Testing
 
 @testable import ControlAPI
+@testable import Formats
 
 @Suite struct JSONTests {
     @Test func `JSON is printed on one line or indented`() {

@@ -1,6 +1,6 @@
 import Testing
 
-@testable import ControlAPI
+@testable import Formats
 
 @Suite struct ServiceEnvironmentTests {
     private func problems(_ bytes: some Sequence<UInt8>) -> [String] {

@@ -1,7 +1,10 @@
 import Addressing
 import ControlAPI
+import Formats
 import Glibc
+import Health
 import POSIX
+import Problems
 import TestSupport
 import Testing
 

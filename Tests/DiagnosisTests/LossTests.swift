@@ -1,5 +1,7 @@
 import Addressing
 import ControlAPI
+import Health
+import Problems
 import TestSupport
 import Testing
 

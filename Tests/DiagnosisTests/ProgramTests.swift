@@ -1,6 +1,7 @@
 import Addressing
-import ControlAPI
+import Inspection
 import POSIX
+import Problems
 import Testing
 
 @testable import Diagnosis

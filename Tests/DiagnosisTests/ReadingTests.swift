@@ -1,5 +1,4 @@
 import Addressing
-import ControlAPI
 import Glibc
 import POSIX
 import Testing

@@ -1,12 +1,14 @@
 import Addressing
-import ControlAPI
 import Dataplane
+import Formats
+import Inspection
 import LeaseLedger
 import LeaseStore
 import POSIX
+import Problems
 import Testing
 
-@testable import Inspection
+@testable import StateFiles
 
 /// The small files that Tests/Recorded/release_files.py has recorded. Their readers take a file that they cannot read
 /// for a missing one, so only the values show that it has opened.

@@ -1,11 +1,14 @@
 import Addressing
 import ControlAPI
+import Health
 import NetworkTestSupport
 import POSIX
+import Problems
 import TestNeeds
 import Testing
 
 @testable import Inspection
+@testable import StateFiles
 
 /// What the survey finds about runtimes' networks, on a machine with the subnet 10.77.3.0/24.
 @Suite(.needs(.namespaces)) final class RuntimeSurveyTests {

@@ -4,6 +4,7 @@ import TestSupport
 import Testing
 
 @testable import ControlAPI
+@testable import Formats
 
 /// `leasectl alert` as a process, with real commands.
 @Suite final class AlertDeliveryTests {

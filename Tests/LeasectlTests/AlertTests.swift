@@ -1,4 +1,5 @@
 import Addressing
+import Problems
 import TestSupport
 import Testing
 

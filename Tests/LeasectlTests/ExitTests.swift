@@ -1,10 +1,11 @@
 import Addressing
+import ControlAPI
 import Glibc
 import LeaseLedger
 import TestSupport
 import Testing
 
-@testable import ControlAPI
+@testable import Formats
 @testable import LeaseStore
 
 @Suite struct ExitTests {

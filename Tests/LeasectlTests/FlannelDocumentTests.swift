@@ -1,6 +1,7 @@
 import Addressing
 import ControlAPI
 import Documents
+import Formats
 import Glibc
 import LeaseLedger
 import LeaseStore

@@ -1,7 +1,7 @@
+import ControlAPI
+import Problems
 import TestSupport
 import Testing
-
-@testable import ControlAPI
 
 @Suite struct IgnoreTests {
     private var cluster = WatchedCluster()

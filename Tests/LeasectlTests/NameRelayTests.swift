@@ -1,4 +1,4 @@
-import ControlAPI
+import NameService
 import Testing
 
 @testable import leasectl

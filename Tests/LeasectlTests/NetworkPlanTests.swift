@@ -1,6 +1,6 @@
 import Addressing
-import ControlAPI
-import Inspection
+import Formats
+import StateFiles
 import Testing
 
 @testable import leasectl

@@ -1,5 +1,6 @@
 import ControlAPI
 import Dispatch
+import Formats
 import Glibc
 import Testing
 

@@ -4,7 +4,6 @@ import LeaseLedger
 import TestSupport
 import Testing
 
-@testable import ControlAPI
 @testable import LeaseStore
 
 /// While the daemon is down, the answers come from the database, and leasectl says so.

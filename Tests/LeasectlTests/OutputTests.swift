@@ -1,4 +1,5 @@
 import ControlAPI
+import Formats
 import TestSupport
 import Testing
 

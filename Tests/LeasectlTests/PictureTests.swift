@@ -5,6 +5,7 @@ import TestSupport
 import Testing
 
 @testable import ControlAPI
+@testable import Health
 @testable import leasectl
 
 /// `leasectl graph`, `top` and `bundle`, and shell completion.

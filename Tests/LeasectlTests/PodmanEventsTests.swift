@@ -1,4 +1,4 @@
-import ControlAPI
+import Inspection
 import Testing
 
 @testable import leasectl

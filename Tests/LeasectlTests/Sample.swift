@@ -1,7 +1,5 @@
 import TestSupport
 
-@testable import ControlAPI
-
 /// The answers of the fake daemon.
 enum Sample {
     static let alpha =

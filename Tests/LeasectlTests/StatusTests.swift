@@ -2,6 +2,8 @@ import TestSupport
 import Testing
 
 @testable import ControlAPI
+@testable import Formats
+@testable import Problems
 
 /// What `leasectl status` says first.
 @Suite struct StatusTests {

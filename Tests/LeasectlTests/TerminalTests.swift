@@ -2,7 +2,6 @@ import TestNeeds
 import TestSupport
 import Testing
 
-@testable import ControlAPI
 @testable import leasectl
 
 /// Colour and progress are shown on a terminal that supports them, and nowhere else.

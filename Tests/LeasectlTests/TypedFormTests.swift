@@ -1,7 +1,7 @@
 import Addressing
 import ArgumentParser
 import ControlAPI
-import Inspection
+import LeaseLedger
 import Testing
 
 @testable import leasectl

@@ -2,6 +2,9 @@ import Addressing
 import TestSupport
 
 @testable import ControlAPI
+@testable import Formats
+@testable import Health
+@testable import Problems
 @testable import leasectl
 
 /// A cluster whose machines a test breaks, as shop1 sees it. Machines are numbered from 1, like their names.

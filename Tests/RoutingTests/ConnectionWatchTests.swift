@@ -1,6 +1,6 @@
-import ControlAPI
 import Dataplane
 import LeaseLedger
+import Problems
 import Testing
 
 @testable import Routing

@@ -2,6 +2,7 @@ import Addressing
 import ControlAPI
 import DataPath
 import LeaseLedger
+import Problems
 import Testing
 
 @testable import Gossip

@@ -1,5 +1,7 @@
 internal import Addressing
 package import ControlAPI
+internal import Formats
+internal import Problems
 
 /// The answers of a feltd in an invented cluster of any size. It is node 1. Unless the cluster is healthy, every
 /// twentieth node is suspect, every twenty-fifth unreachable, and the last one claims the subnet of the one before it.

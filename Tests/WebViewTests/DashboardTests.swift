@@ -1,8 +1,10 @@
+import ControlAPI
 import FoundationEssentials
 import TestSupport
 import Testing
 
-@testable import ControlAPI
+@testable import Formats
+@testable import Problems
 @testable import WebView
 
 /// Packaged files that use the names of the metrics.

@@ -1,4 +1,5 @@
 import Addressing
+import Health
 import Synchronization
 import TestSupport
 import Testing

@@ -4,6 +4,7 @@ import Testing
 
 @testable import Addressing
 @testable import ControlAPI
+@testable import Health
 @testable import WebView
 
 @Suite struct LayoutTests {

@@ -1,4 +1,7 @@
 import Addressing
+import Formats
+import Health
+import Problems
 import TestSupport
 import Testing
 

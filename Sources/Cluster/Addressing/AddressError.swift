@@ -14,3 +14,14 @@ package func quoted(_ text: String) -> String {
     }
     return "\"" + shown.joined() + (text.unicodeScalars.count > 80 ? "…" : "") + "\""
 }
+
+extension StringProtocol {
+    /// The text without white space at its ends, including the invisible kinds that come from web pages.
+    package var trimmed: String {
+        let isVisible = { (character: Character) in
+            !character.isWhitespace && character != "\u{200B}" && character != "\u{FEFF}"
+        }
+        guard let first = firstIndex(where: isVisible), let last = lastIndex(where: isVisible) else { return "" }
+        return String(self[first...last])
+    }
+}

@@ -22,9 +22,11 @@ package struct Instance: Hashable, Sendable {
         self.init(name: text)
     }
 
+    /// Another machine's instance. A name that only a later release accepts counts as none.
+    package init(ofPeer name: String?) { self = name.flatMap { try? Instance(parsing: $0) } ?? .unnamed }
+
     package var stateDirectory: String { named("/var/lib/felt") }
     package var runDirectory: String { named("/run/felt") }
-    package var database: String { stateDirectory + "/felt.db" }
     package var socket: String { runDirectory + "/feltd.sock" }
     package var subnetFile: String { named("/run/flannel") + "/subnet.env" }
     /// The systemd unit.
@@ -41,6 +43,16 @@ package struct Instance: Hashable, Sendable {
     package var wireGuardDevice: String {
         let device = named("flannel-wg")
         return device.utf8.count <= 15 ? device : "wg-\(name ?? "")"
+    }
+
+    /// The domain of its containers' names.
+    package var nameSuffix: String { table + ".internal" }
+    /// The systemd unit of `leasectl names serve`.
+    package var nameServerUnit: String { name.map { "felt-dns@\($0)" } ?? "felt-dns" }
+
+    /// The systemd unit of `leasectl names watch`.
+    package func nameWatcherUnit(_ runtime: String) -> String {
+        "felt-names@\(runtime)" + (name.map { ":\($0)" } ?? "")
     }
 
     private func named(_ text: String) -> String { name.map { "\(text)-\($0)" } ?? text }

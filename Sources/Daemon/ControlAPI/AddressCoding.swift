@@ -1,4 +1,5 @@
 package import Addressing
+internal import Formats
 
 /// A value that is a string in JSON: its `description`. It is parsed once, when the answer is decoded.
 package protocol TextCoded: Codable, CustomStringConvertible {
@@ -65,9 +66,4 @@ package struct DashIfNil: TextCoded, Hashable, Sendable {
     package init(decoding text: String) throws { wrappedValue = text == "-" ? nil : try Endpoint(decoding: text) }
 
     package var description: String { wrappedValue?.description ?? "-" }
-}
-
-extension Instance {
-    /// Another machine's instance. A name that only a later release accepts counts as none.
-    package init(ofPeer name: String?) { self = name.flatMap { try? Instance(parsing: $0) } ?? .unnamed }
 }

@@ -1,5 +1,7 @@
+internal import Formats
 package import Glibc
 internal import POSIX
+internal import Problems
 
 /// The address of a Unix socket in the file system (unix(7)).
 package struct UnixSocketAddress: Sendable {

@@ -1,5 +1,7 @@
 internal import Addressing
 internal import CRelease
+package import Formats
+package import Problems
 
 /// The version and the limits of the control socket's protocol: one JSON object a line, UTF-8.
 ///

@@ -1,4 +1,6 @@
 package import Addressing
+package import Formats
+package import Problems
 
 /// The state that a node's kernel should hold: the device, its address, and the entries for the peers. The `text` of an
 /// entry is how iproute2 shows it.

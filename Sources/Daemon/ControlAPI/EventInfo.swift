@@ -1,4 +1,6 @@
 package import Addressing
+internal import Formats
+internal import Problems
 
 /// Something that happened to a lease, a member or this node.
 package struct EventInfo: Codable, Hashable, Sendable {

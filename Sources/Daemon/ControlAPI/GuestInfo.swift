@@ -1,4 +1,5 @@
 package import Addressing
+package import Formats
 
 /// This machine's devices and clients: the answer to `guests`, and `guests` in `leasectl status -o json`.
 package struct GuestsInfo: Codable, Hashable, Sendable {

@@ -1,4 +1,5 @@
 package import Addressing
+package import Formats
 
 /// A claim on a subnet, as a node sees it. The keys are those of `leasectl list -o json`.
 package struct LeaseInfo: Codable, Hashable, Sendable {

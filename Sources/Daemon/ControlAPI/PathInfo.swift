@@ -1,4 +1,6 @@
 package import Addressing
+internal import Formats
+package import Problems
 
 /// Whether and how containers' packets reach a peer. feltd derives it, and every tool shows it as it is.
 package struct PathInfo: Codable, Hashable, Sendable {

@@ -1,3 +1,6 @@
+internal import Addressing
+internal import Problems
+
 extension StatusInfo {
     /// `state` and `ready` for a person.
     package var stateWords: String {
@@ -41,4 +44,38 @@ extension StatusInfo.Note {
     }
 
     package var isFatal: Bool { message.hasPrefix(Self.fatalWords) }
+}
+
+extension Fix.Peer {
+    package init(_ member: MemberInfo) {
+        self.init(node: member.node, host: member.sshAddress?.description, instance: member.instance)
+    }
+}
+
+extension Liveness {
+    /// The state in plain words, for sentences. Tables and JSON keep the raw value.
+    package var words: String {
+        switch self {
+        case .alive: "running"
+        case .suspect: "slow to answer"
+        case .left: "stopped"
+        case .unknown: "not a member"
+        default: rawValue
+        }
+    }
+}
+
+extension LeaseClass {
+    /// The class in plain words, for sentences. Tables and JSON keep the raw value.
+    package var words: String {
+        switch self {
+        case .pinned: "reserved"
+        case .used: "in use"
+        case .confirmed: "no containers yet"
+        case .isolated: "not confirmed by a peer"
+        case .tentative: "being claimed"
+        case .flannel: "held by flannel"
+        default: rawValue
+        }
+    }
 }

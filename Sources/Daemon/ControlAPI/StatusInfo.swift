@@ -1,4 +1,6 @@
 package import Addressing
+package import Formats
+package import Problems
 
 /// The state of a node. The keys are those of `leasectl status -o json`.
 package struct StatusInfo: Codable, Hashable, Sendable {
@@ -475,4 +477,15 @@ package struct TestPacketInfo: Codable, Hashable, Sendable {
     package var sent: Int
 
     package init(sent: Int) { self.sent = sent }
+}
+
+/// A fault of containers that only their owner may repair.
+package struct ContainerRepair: Codable, Hashable, Sendable {
+    package let what: String
+    package let fix: Fix
+
+    package init(what: String, fix: Fix) {
+        self.what = what
+        self.fix = fix
+    }
 }

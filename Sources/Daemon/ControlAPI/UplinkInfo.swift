@@ -1,3 +1,5 @@
+internal import Formats
+
 /// feltd's own traffic on this machine's uplink, and how --metered limits it.
 package struct UplinkInfo: Codable, Hashable, Sendable {
     /// Gossip, keepalives and probes beyond the LAN, in both directions and with IP headers.

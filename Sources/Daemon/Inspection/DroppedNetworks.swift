@@ -1,7 +1,9 @@
 internal import Addressing
 internal import ControlAPI
 internal import Dataplane
+internal import Formats
 internal import Netlink
+internal import Problems
 
 /// The machine's other networks whose packets for other machines the filter has dropped within the last minute.
 struct DroppedNetworks {

@@ -1,6 +1,7 @@
 package import Addressing
 package import ControlAPI
 internal import Dataplane
+package import Formats
 package import Glibc
 internal import POSIX
 

@@ -1,7 +1,9 @@
 package import Addressing
 package import ControlAPI
 internal import Dataplane
+package import Formats
 package import Netlink
+internal import Problems
 
 /// Compares the kernel with what it should hold, in the network namespace of the calling thread. For one thread only.
 package struct Inspector {

@@ -1,9 +1,12 @@
 package import Addressing
 package import ControlAPI
 internal import Dataplane
+internal import Formats
 internal import Glibc
+package import Health
 package import Netlink
 internal import POSIX
+package import StateFiles
 
 /// Reads the facts that only the machine's kernel and files show. It sends nothing to another machine, and opens no
 /// runtime's socket. doctor runs it, and so does feltd when somebody asks for its status, so it costs nothing at rest.

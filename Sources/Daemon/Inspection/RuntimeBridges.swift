@@ -1,7 +1,9 @@
 internal import Addressing
-internal import ControlAPI
+internal import Formats
+internal import Health
 internal import Netlink
 internal import POSIX
+internal import StateFiles
 
 /// Finds the bridges on which Felt has told a runtime to use this machine's subnet.
 ///

@@ -4,6 +4,7 @@ package import Dataplane
 internal import LeaseLedger
 package import LeaseStore
 internal import Netlink
+internal import StateFiles
 
 /// The cluster as this machine's database remembers it, for commands that run while feltd is down. The members are not
 /// probed then, so none is reported as alive.

@@ -1,7 +1,7 @@
 internal import Addressing
-package import ControlAPI
 package import Dataplane
 package import LeaseLedger
+package import Problems
 
 /// Decides from the `ConnectionCounts` whether another firewall cuts this machine's containers off.
 ///

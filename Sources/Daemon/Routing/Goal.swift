@@ -1,6 +1,5 @@
 internal import Access
 internal import Addressing
-internal import ControlAPI
 internal import DataPath
 package import Dataplane
 internal import Gossip

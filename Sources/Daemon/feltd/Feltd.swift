@@ -1,6 +1,6 @@
 internal import Agent
 import ArgumentParser
-internal import ControlAPI
+internal import Formats
 internal import FoundationEssentials
 internal import Glibc
 internal import Logging

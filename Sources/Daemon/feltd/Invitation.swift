@@ -1,6 +1,7 @@
 internal import Addressing
 internal import Agent
 internal import ControlAPI
+internal import Formats
 
 /// The messages of `feltd up` about tokens and joining.
 struct Invitation {

@@ -1,9 +1,14 @@
 internal import Addressing
 internal import Agent
 internal import ControlAPI
+internal import Formats
 internal import Glibc
+internal import Health
 internal import Inspection
+internal import LeaseStore
 internal import POSIX
+internal import Problems
+internal import StateFiles
 
 /// Watches this machine's feltd for `feltd up`, until its containers can reach those of the other machines.
 struct Newcomer {
@@ -29,9 +34,9 @@ struct Newcomer {
         self.settings = settings
         isJoining = given[.join] != nil
         isPinning = given[.subnet] != nil
-        let stored = try? StoredCluster(database: settings.stateDirectory + "/felt.db")
+        let stored = try? StoredCluster(database: StateDirectory(settings.stateDirectory)[.database])
         previousSubnet = stored?.leases.first(where: \.isSelf)?.subnet
-        let hasRun = Files.exists(settings.stateDirectory + "/identity")
+        let hasRun = StateDirectory(settings.stateDirectory).has(.identity)
         let changesSetting = hasRun && !given.isEmpty && !isJoining
         hidesToken = !showsToken || changesSetting && isatty(STDOUT_FILENO) == 1
     }
@@ -242,7 +247,7 @@ struct Newcomer {
     /// The command that connects this machine's containers. Nil if their network has this subnet, or they need none.
     private func containerStep(_ status: StatusInfo) -> String? {
         guard status.lease != nil, settings.cniConfiguration == nil else { return nil }
-        if let made = MadeNetwork(beside: settings.stateDirectory + "/felt.db") {
+        if let made = MadeNetwork(beside: StateDirectory(settings.stateDirectory)[.database]) {
             guard status.lease != previousSubnet || status.ownProblems.contains(.containersStale) else { return nil }
             let isLikeDocker = ["docker", "podman"].contains(made.runtime)
             let usualName = settings.instance.name.map { "felt-\($0)" } ?? (isLikeDocker ? "felt" : "felt0")

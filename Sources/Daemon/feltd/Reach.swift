@@ -1,6 +1,8 @@
 internal import Addressing
 internal import ControlAPI
+internal import Formats
 internal import Inspection
+internal import Problems
 
 /// The live peers that this machine's containers do and do not reach, in the words of `feltd up`.
 struct Reach {

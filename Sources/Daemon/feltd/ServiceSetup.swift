@@ -1,6 +1,7 @@
 internal import Addressing
 internal import Agent
 internal import ControlAPI
+internal import Formats
 internal import Glibc
 internal import Synchronization
 

@@ -1,8 +1,8 @@
 internal import Addressing
 internal import Agent
-internal import ControlAPI
-internal import Inspection
+internal import LeaseStore
 internal import POSIX
+internal import StateFiles
 
 /// The systemd unit of the package.
 enum SystemdService {
@@ -53,7 +53,7 @@ enum SystemdService {
         guard isInstalled else { return }
         _ = try? run("systemctl", anew ? "restart" : "start", "--no-block", settings.instance.nameServerUnit)
         // Removing the package disables the watchers, and leaves the runtime's network.
-        let made = MadeNetwork(beside: settings.stateDirectory + "/felt.db")
+        let made = MadeNetwork(beside: StateDirectory(settings.stateDirectory)[.database])
         for runtime in [settings.cniConfiguration == nil ? nil : "cni", made?.runtime].compactMap(\.self) {
             _ = try? run("systemctl", "enable", "--now", "--no-block", settings.instance.nameWatcherUnit(runtime))
         }

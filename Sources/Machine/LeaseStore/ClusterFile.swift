@@ -25,7 +25,7 @@ struct ClusterFile: Sendable {
 
     let path: String
 
-    init(stateDirectory: String) { path = stateDirectory + "/cluster" }
+    init(stateDirectory: String) { path = StateDirectory(stateDirectory)[.cluster] }
 
     /// Returns the file's contents, which the database holds too. Nil if the file is missing, damaged or readable by
     /// others.

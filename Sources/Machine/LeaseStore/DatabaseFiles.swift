@@ -4,7 +4,6 @@ internal import POSIX
 
 /// The state directory, the database in it, and the files that SQLite keeps beside the database.
 enum DatabaseFiles {
-    static let name = "felt.db"
     static let companions = ["-wal", "-shm", "-journal"]
     /// How many damaged databases are kept.
     static let maxKept = 8

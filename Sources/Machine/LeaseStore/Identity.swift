@@ -71,7 +71,7 @@ package struct IdentityFile: Sendable {
 
     package init(stateDirectory: String) {
         directory = stateDirectory
-        path = stateDirectory + "/identity"
+        path = StateDirectory(stateDirectory)[.identity]
     }
 
     package func read() throws(IdentityError) -> Identity {

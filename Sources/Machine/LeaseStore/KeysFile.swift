@@ -10,12 +10,12 @@ package enum KeysFile {
     private static let magic = Array("FLKR".utf8)
 
     package static func file(in stateDirectory: String) -> SecretFile {
-        SecretFile(path: stateDirectory + "/keys", maxBytes: 3 * Roster.maxBytes)
+        SecretFile(path: StateDirectory(stateDirectory)[.keys], maxBytes: 3 * Roster.maxBytes)
     }
 
     /// Has the same bytes. No peer can replace the roster safely: a removed machine would offer one that lists it.
     package static func copy(in stateDirectory: String) -> SecretFile {
-        SecretFile(path: stateDirectory + "/keys.copy", maxBytes: 3 * Roster.maxBytes)
+        SecretFile(path: StateDirectory(stateDirectory)[.keysCopy], maxBytes: 3 * Roster.maxBytes)
     }
 
     /// Replaces the file and then its copy. A copy that cannot be written is removed, since it would be outdated.
@@ -27,7 +27,7 @@ package enum KeysFile {
 
     /// Holds `AccessState.backupRoster`, on a restored admin.
     package static func backupRoster(in stateDirectory: String) -> SecretFile {
-        SecretFile(path: stateDirectory + "/roster.backup", maxBytes: 2 * Roster.maxBytes)
+        SecretFile(path: StateDirectory(stateDirectory)[.backupRoster], maxBytes: 2 * Roster.maxBytes)
     }
 
     /// Saves a managed cluster's keys. The backup's roster is on the disk before the later one replaces it, and goes

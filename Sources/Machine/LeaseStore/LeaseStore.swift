@@ -50,7 +50,7 @@ package final class LeaseStore {
     /// - Throws: `.directory`, `.inUse`, `.notADatabase`, `.otherApplication`, `.newerSchema`, and system errors.
     package init(stateDirectory: String) throws(StoreError) {
         try DatabaseFiles.prepareDirectory(stateDirectory)
-        let path = stateDirectory + "/" + DatabaseFiles.name
+        let path = StateDirectory(stateDirectory)[.database]
         let lock = try DaemonLock(besides: path)
         DatabaseFiles.remove(path + ".new")
 

@@ -14,7 +14,7 @@ package struct LeaseStoreReader: Sendable {
         package var daemon: DaemonPresence
     }
 
-    package init(stateDirectory: String) { path = stateDirectory + "/" + DatabaseFiles.name }
+    package init(stateDirectory: String) { path = StateDirectory(stateDirectory)[.database] }
 
     package init(database: String) { path = database }
 
@@ -97,7 +97,7 @@ package struct LeaseStoreReader: Sendable {
         var template = Array("/dev/shm/felt-read-XXXXXX".utf8CString)
         guard let made = mkdtemp(&template) else { throw SystemFailure(call: "mkdtemp", code: errno) }
         let directory = String(cString: made)
-        let copy = directory + "/" + DatabaseFiles.name
+        let copy = StateDirectory(directory)[.database]
         defer {
             DatabaseFiles.remove(copy)
             rmdir(directory)

@@ -10,7 +10,7 @@ internal import POSIX
 package struct PathsFile: Sendable {
     let path: String
 
-    package init(besideDatabase database: String) { path = Files.parent(of: database) + "/paths" }
+    package init(besideDatabase database: String) { path = StateDirectory(ofDatabase: database)[.paths] }
 
     package func read() -> [NodeID: Endpoint] {
         var paths: [NodeID: Endpoint] = [:]

@@ -6,17 +6,12 @@ package enum PreviousCluster {
     /// Moves them into <state-dir>/former-<cluster>. The identity stays. Call this before the store is opened.
     /// - Returns: that folder.
     package static func setAside(_ clusterID: UInt64, in stateDirectory: String) throws(StoreError) -> String {
-        let database = stateDirectory + "/" + DatabaseFiles.name
-        let lock = try DaemonLock(besides: database)
-        let folder = "\(stateDirectory)/former-\(clusterID.hexadecimal)"
+        let directory = StateDirectory(stateDirectory)
+        let lock = try DaemonLock(besides: directory[.database])
+        let folder = directory.former(cluster: clusterID).path
+        let others = StateDirectory.File.allCases.filter { $0.leavesWithCluster && $0 != .database }
         // The database goes last: after a crash in between, it shows the next start that the rest may go.
-        let paths =
-            [PathsFile(besideDatabase: database).path, ClusterFile(stateDirectory: stateDirectory).path]
-            + [
-                stateDirectory + "/guests-seen", stateDirectory + "/guests", KeysFile.copy(in: stateDirectory).path,
-                KeysFile.file(in: stateDirectory).path,
-            ]
-            + (DatabaseFiles.companions + [""]).map { database + $0 }
+        let paths = others.map { directory[$0] } + (DatabaseFiles.companions + [""]).map { directory[.database] + $0 }
         do {
             try Files.makeDirectories(folder, mode: 0o700)
             for path in paths where Files.exists(path) {

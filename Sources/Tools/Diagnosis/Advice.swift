@@ -1,5 +1,7 @@
 internal import Addressing
 internal import ControlAPI
+internal import Formats
+internal import Problems
 
 /// Where fixes have to run.
 extension Facts {

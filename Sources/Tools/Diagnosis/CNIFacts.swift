@@ -1,6 +1,7 @@
 internal import Addressing
-internal import ControlAPI
+internal import Formats
 internal import Glibc
+internal import Inspection
 internal import POSIX
 
 /// A CNI configuration that gives containers this node's subnet, and the plugins that it needs.

@@ -1,8 +1,11 @@
 internal import Addressing
 internal import ControlAPI
 internal import Dataplane
+internal import Formats
+internal import Health
 internal import Inspection
 internal import LeaseLedger
+internal import Problems
 
 /// Finds out what is wrong, from facts alone: tests need no machine.
 package enum Diagnosis {

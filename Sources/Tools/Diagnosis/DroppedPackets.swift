@@ -1,6 +1,6 @@
 internal import Addressing
-internal import ControlAPI
 internal import Dataplane
+internal import Problems
 
 /// Packets that Felt's own filter has dropped. That is no fault, unless they were meant to pass. The keys are those of
 /// `leasectl doctor -o json`.

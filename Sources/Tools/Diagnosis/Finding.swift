@@ -1,6 +1,7 @@
-package import ControlAPI
+internal import Formats
 internal import Glibc
 internal import POSIX
+package import Problems
 
 /// A problem of this machine or of its connections, with its details.
 package struct Finding: Encodable, Sendable {

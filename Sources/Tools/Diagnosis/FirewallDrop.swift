@@ -1,8 +1,9 @@
 internal import Addressing
 internal import ControlAPI
 internal import Dataplane
-internal import Inspection
+internal import Formats
 internal import Netlink
+internal import Problems
 
 /// A firewall rule or chain policy that drops packets of the overlay.
 struct FirewallDrop: Equatable {

@@ -1,5 +1,5 @@
 package import Addressing
-internal import ControlAPI
+internal import Formats
 internal import Glibc
 internal import POSIX
 

@@ -1,6 +1,7 @@
 internal import Addressing
 internal import ControlAPI
 internal import Inspection
+internal import StateFiles
 
 /// Whether containers' names work on this machine.
 struct NameFacts: Sendable {

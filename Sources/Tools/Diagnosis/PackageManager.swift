@@ -1,4 +1,7 @@
 internal import ControlAPI
+internal import Formats
+internal import Inspection
+internal import Problems
 
 /// The commands with which a distribution installs programs.
 enum PackageManager: Sendable {

@@ -1,5 +1,7 @@
 internal import Addressing
 internal import ControlAPI
+internal import Formats
+internal import Problems
 
 /// Suggests fixes for packets that are lost between this machine and another.
 ///

@@ -1,7 +1,8 @@
 internal import Addressing
-internal import ControlAPI
 internal import Dataplane
+internal import Formats
 internal import Inspection
+internal import Problems
 
 /// An owner's rules that drop the test packets, but let some of the ports pass on which containers listen.
 struct PortList {

@@ -5,6 +5,7 @@ internal import Inspection
 internal import LeaseLedger
 internal import LeaseStore
 internal import Netlink
+internal import Problems
 
 /// Decides at which address a peer may be probed or named.
 ///

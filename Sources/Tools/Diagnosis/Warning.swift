@@ -1,5 +1,7 @@
 internal import Addressing
-package import ControlAPI
+internal import ControlAPI
+package import Health
+internal import Problems
 
 /// A reason why `leasectl status --all --strict` fails, where no finding gives it. It does not change doctor's exit
 /// code. The keys are those of `leasectl doctor -o json`.

@@ -1,4 +1,5 @@
-internal import ControlAPI
+internal import Addressing
+internal import Formats
 
 /// Keys and values of etcd: the output of `etcdctl get --prefix`, also with `-w json`, or one JSON object.
 struct EtcdDump {

@@ -1,5 +1,6 @@
 internal import Addressing
 package import ControlAPI
+package import Formats
 package import LeaseLedger
 package import LeaseStore
 

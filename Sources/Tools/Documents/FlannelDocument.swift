@@ -1,5 +1,6 @@
 package import Addressing
 package import ControlAPI
+package import Formats
 package import LeaseLedger
 
 /// flannel's keys in etcd, <prefix>/config and <prefix>/subnets/A.B.C.D-LEN, with JSON values.

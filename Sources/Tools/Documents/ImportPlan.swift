@@ -1,5 +1,5 @@
 package import Addressing
-internal import ControlAPI
+internal import Formats
 internal import LeaseLedger
 package import LeaseStore
 internal import POSIX
@@ -208,7 +208,7 @@ package struct ImportTarget {
     package let document: String
     package let state: StoredState
 
-    private static let name = "felt.db"
+    private static let name = StateDirectory.File.database.rawValue
 
     package init(database: String, document: String) throws {
         guard database == Self.name || database.hasSuffix("/" + Self.name) else {
@@ -229,7 +229,7 @@ package struct ImportTarget {
         }
     }
 
-    fileprivate var nodeSettings: String { "\(stateDirectory)/\(FlannelConfiguration.importedFile)" }
+    fileprivate var nodeSettings: String { StateDirectory(stateDirectory)[.importedSettings] }
 
     package var stateDirectory: String {
         database.contains("/") ? String(database.dropLast(Self.name.utf8.count + 1)) : "."

@@ -1,5 +1,7 @@
 internal import Addressing
 internal import ControlAPI
+internal import Formats
+internal import Problems
 
 /// Shows a managed cluster's groups, allow rules, invitations and waiting machines. feltd gives felt-web no secret: a
 /// machine cannot join with only an invitation's ID.

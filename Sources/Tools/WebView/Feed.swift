@@ -2,6 +2,7 @@ internal import Addressing
 internal import ControlAPI
 internal import Dispatch
 internal import Glibc
+internal import Health
 
 /// The cluster as one feltd sees it, at one moment.
 struct ClusterSnapshot: Sendable {

@@ -1,4 +1,4 @@
-internal import ControlAPI
+internal import Formats
 
 extension String {
     private static let entities: [Unicode.Scalar: String] = [

@@ -1,5 +1,5 @@
 internal import Addressing
-internal import ControlAPI
+internal import Formats
 
 /// Keeps the pages of all browsers current. Each section is rendered once for all of them, and only while a browser is
 /// connected.

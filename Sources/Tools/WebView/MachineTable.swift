@@ -1,5 +1,7 @@
 internal import Addressing
 internal import ControlAPI
+internal import Formats
+internal import Health
 
 /// The table of machines, those with problems first.
 enum MachineTable {

@@ -1,5 +1,8 @@
 internal import ControlAPI
+internal import Formats
 internal import Glibc
+internal import Health
+internal import Problems
 
 /// Draws the machines, the paths from this one, and the missing paths between the others, as SVG.
 enum MapView {

@@ -1,5 +1,8 @@
 internal import Addressing
 internal import ControlAPI
+internal import Formats
+internal import Health
+internal import Problems
 
 /// A machine's health as a shape: some people cannot distinguish the colours. Its raw value is the CSS class.
 extension MachineRow.Health {

@@ -1,5 +1,8 @@
 internal import Addressing
 internal import ControlAPI
+internal import Formats
+internal import Health
+internal import Problems
 
 /// The metrics of a snapshot.
 enum ClusterMetrics {

@@ -1,5 +1,7 @@
 internal import Addressing
 internal import ControlAPI
+internal import Formats
+internal import Health
 
 /// The parts of the page that change. Each is replaced as a whole.
 package enum Section: String, CaseIterable, Sendable {

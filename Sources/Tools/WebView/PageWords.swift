@@ -1,4 +1,5 @@
 internal import ControlAPI
+internal import Health
 
 // feltd and the JSON call a machine that does not answer "unreachable". The page calls it "down" in every section.
 

@@ -1,5 +1,8 @@
 internal import Addressing
 internal import ControlAPI
+internal import Formats
+internal import Health
+internal import Problems
 
 /// Draws the network's subnets as SVG: held, free, and claimed twice.
 enum PoolView {

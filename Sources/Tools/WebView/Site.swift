@@ -1,5 +1,6 @@
 package import Addressing
 internal import ControlAPI
+internal import Formats
 
 /// The answer to an HTTP request, independent of the HTTP server.
 package struct Answer: Sendable {

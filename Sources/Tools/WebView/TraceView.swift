@@ -1,5 +1,6 @@
 internal import Addressing
 internal import ControlAPI
+internal import Health
 
 /// The answer in the trace box.
 enum TraceView {

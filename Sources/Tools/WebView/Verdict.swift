@@ -1,5 +1,8 @@
 internal import Addressing
 internal import ControlAPI
+internal import Formats
+internal import Health
+internal import Problems
 
 /// The head of the page: is everything working?
 enum VerdictView {

@@ -3,6 +3,7 @@ import ArgumentParser
 internal import ControlAPI
 internal import Dataplane
 internal import Documents
+internal import Formats
 internal import Inspection
 internal import LeaseLedger
 internal import LeaseStore

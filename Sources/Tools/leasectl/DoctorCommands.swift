@@ -4,12 +4,15 @@ internal import ControlAPI
 internal import Dataplane
 internal import Diagnosis
 internal import Documents
+internal import Formats
 internal import Glibc
 internal import Inspection
 internal import LeaseLedger
 internal import LeaseStore
 internal import Netlink
 internal import POSIX
+internal import Problems
+internal import StateFiles
 
 struct Doctor: ParsableCommand {
     static let configuration = CommandConfiguration(
@@ -201,10 +204,11 @@ struct Cleanup: ParsableCommand {
                     try forFlannel
                     ? driver.handOverToFlannel(found, of: options.instance).failures
                     : driver.cleanup(ownership).failures
-                IPv6Role(stateDirectory: Files.parent(of: options.database)).end(in: ownership.ipv6Network)
+                IPv6Role(path: StateDirectory(ofDatabase: options.database)[.noIPv6Router]).end(
+                    in: ownership.ipv6Network)
                 _ = try FirewallKeeper.clean(
                     network, ipv6Network: ownership.ipv6Network, of: options.instance, devices: devices)
-                BootRules(stateDirectory: Files.parent(of: options.database)).remove()
+                BootRules(path: StateDirectory(ofDatabase: options.database)[.bootRules]).remove()
                 options.nameFiles.removeHosts()
                 if forFlannel { try releaseClaim() }
                 return failures

@@ -2,7 +2,10 @@ internal import Addressing
 import ArgumentParser
 internal import ControlAPI
 internal import Diagnosis
+internal import Formats
+internal import Health
 internal import Inspection
+internal import Problems
 
 extension GlobalOptions {
     /// Where the operator pastes a fix.

@@ -1,7 +1,9 @@
 internal import Addressing
 import ArgumentParser
 internal import ControlAPI
+internal import Formats
 internal import Glibc
+internal import Health
 internal import Inspection
 
 struct GraphCommand: ParsableCommand {

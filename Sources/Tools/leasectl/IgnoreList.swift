@@ -1,6 +1,9 @@
 internal import Addressing
 import ArgumentParser
 internal import ControlAPI
+internal import Formats
+internal import Health
+internal import Problems
 
 /// A value of --ignore: MACHINE, MACHINE:CODE or :CODE.
 struct IgnoreRule {

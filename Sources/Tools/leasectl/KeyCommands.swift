@@ -1,6 +1,7 @@
 internal import Addressing
 import ArgumentParser
 internal import ControlAPI
+internal import Formats
 internal import Glibc
 
 /// Shows and rotates the cluster's keys while the cluster runs.

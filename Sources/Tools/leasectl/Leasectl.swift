@@ -2,8 +2,10 @@ internal import Addressing
 import ArgumentParser
 internal import ControlAPI
 internal import Documents
+internal import Formats
 internal import FoundationEssentials
 internal import Glibc
+internal import LeaseLedger
 internal import LeaseStore
 
 /// Shows and operates the leases of a Felt cluster.
@@ -118,6 +120,7 @@ enum Status {
             case .timedOut: timedOut
             default: failure
             }
+        case is TypedServices.Failure: usage
         case let error as DocumentError:
             switch error.kind {
             case .malformed: usage

@@ -1,4 +1,6 @@
 internal import ControlAPI
+internal import Health
+internal import Problems
 
 /// A single problem of one machine, or a missing path. `--ignore` matches these faults, and `alert` tracks them.
 struct MachineFault: Codable, Hashable {

@@ -1,6 +1,5 @@
 internal import Addressing
 import ArgumentParser
-internal import ControlAPI
 
 /// Guesses what a command line that does not parse was meant to be, from the habits of other tools and from typing
 /// errors.

@@ -1,6 +1,8 @@
 import ArgumentParser
 internal import ControlAPI
+internal import Formats
 internal import Glibc
+internal import Health
 internal import POSIX
 internal import Synchronization
 

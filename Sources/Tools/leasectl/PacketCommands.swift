@@ -2,8 +2,10 @@ internal import Addressing
 import ArgumentParser
 internal import ControlAPI
 internal import Diagnosis
+internal import Formats
 internal import Glibc
 internal import Inspection
+internal import Problems
 
 extension GlobalOptions {
     /// Compares the kernel with what feltd or, while it is down, its database says.

@@ -2,7 +2,9 @@ internal import Addressing
 import ArgumentParser
 internal import ControlAPI
 internal import Diagnosis
+internal import Formats
 internal import Glibc
+internal import Health
 internal import Inspection
 internal import LeaseStore
 

@@ -1,5 +1,8 @@
 internal import Addressing
 internal import ControlAPI
+internal import Formats
+internal import Health
+internal import Problems
 
 /// The facts that `leasectl status` prints below its verdict, which has the problems.
 struct StatusDetails {

@@ -1,4 +1,7 @@
 internal import ControlAPI
+internal import Formats
+internal import Health
+internal import Problems
 
 /// The head of `leasectl status`: whether this machine works, and what to do about each problem.
 struct StatusVerdict {

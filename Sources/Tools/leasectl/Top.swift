@@ -3,8 +3,11 @@ import ArgumentParser
 internal import ControlAPI
 internal import Diagnosis
 internal import Documents
+internal import Formats
 internal import Glibc
+internal import Health
 internal import POSIX
+internal import Problems
 
 struct Top: ParsableCommand {
     static let configuration = CommandConfiguration(

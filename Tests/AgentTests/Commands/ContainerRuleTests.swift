@@ -2,7 +2,6 @@ import Access
 import Addressing
 import ControlAPI
 import Gossip
-import Inspection
 import LeaseLedger
 import Names
 import Simulation

@@ -1,5 +1,5 @@
 import Addressing
-import ControlAPI
+import Formats
 import Glibc
 import LeaseLedger
 import Logging

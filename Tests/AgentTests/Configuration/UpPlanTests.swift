@@ -1,5 +1,6 @@
 import Addressing
 import ControlAPI
+import Problems
 import Testing
 
 @testable import Agent

@@ -1,6 +1,6 @@
 import Addressing
-import ControlAPI
 import POSIX
+import StateFiles
 import Testing
 
 @testable import Agent

@@ -2,6 +2,7 @@ import Addressing
 import ControlAPI
 import Names
 import POSIX
+import StateFiles
 import Testing
 
 @testable import Agent

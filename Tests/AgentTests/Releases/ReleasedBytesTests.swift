@@ -1,6 +1,7 @@
 import Addressing
 import ControlAPI
 import DataPath
+import Problems
 import Testing
 
 @testable import Access

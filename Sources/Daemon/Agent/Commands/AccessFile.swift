@@ -1,6 +1,5 @@
 internal import Addressing
 internal import ControlAPI
-internal import Inspection
 internal import LeaseLedger
 
 /// The lines of a file for `access apply`. The parser checks their form, and knows no machine.
@@ -92,7 +91,8 @@ package struct AccessFile: Sendable {
         guard words.count >= 3 else {
             throw Self.fault("is incomplete; write the sender, the receiver, and services such as tcp/5432 or `any`")
         }
-        let texts = try TypedServices.parse(Array(words.dropFirst(2))) ?? []
+        let texts: [String]
+        do { texts = try TypedServices.parse(Array(words.dropFirst(2))) ?? [] } catch { throw Self.fault("\(error)") }
         guard texts.count <= AllowRule.maxServices else {
             throw Self.fault("has more than \(AllowRule.maxServices) services; use ranges such as tcp/8000-8100")
         }

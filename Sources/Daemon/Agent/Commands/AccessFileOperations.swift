@@ -2,6 +2,7 @@ internal import Access
 internal import Addressing
 internal import ControlAPI
 internal import Dataplane
+internal import Formats
 internal import Gossip
 internal import LeaseLedger
 

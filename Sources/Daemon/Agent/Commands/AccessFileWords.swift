@@ -1,6 +1,7 @@
 internal import Access
 internal import Addressing
 internal import ControlAPI
+internal import Formats
 internal import Gossip
 internal import LeaseLedger
 

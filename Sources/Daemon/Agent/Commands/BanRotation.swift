@@ -1,5 +1,6 @@
 internal import ControlAPI
 internal import Crypto
+internal import Formats
 internal import Gossip
 internal import LeaseLedger
 

@@ -4,6 +4,7 @@ internal import ControlAPI
 internal import Gossip
 internal import Inspection
 internal import LeaseLedger
+internal import Problems
 
 /// The roster in the words of the control socket.
 extension ClusterView {

@@ -494,7 +494,8 @@ extension ClusterView {
         let message =
             nodeID == gossip.nodeID
             ? "this node is banned from the cluster\(by); all others ignore it. If that was a mistake, remove "
-                + "\(setup.configuration.stateDirectory)/identity and start again with a token: it returns as a new node"
+                + StateDirectory(setup.configuration.stateDirectory)[.identity]
+                + " and start again with a token: it returns as a new node"
             : "\(name(of: nodeID)) is banned\(by): its identity is refused and its claim revoked"
         return EventInfo(
             kind: .memberBanned, node: name(of: nodeID), nodeID: nodeID.identifier, message: message,

@@ -2,7 +2,6 @@ internal import Addressing
 internal import ControlAPI
 internal import Dataplane
 internal import Gossip
-internal import Inspection
 internal import LeaseLedger
 internal import LeaseStore
 internal import Names

@@ -1,5 +1,6 @@
 internal import Addressing
 internal import ControlAPI
+internal import Formats
 internal import Gossip
 internal import Inspection
 internal import LeaseLedger

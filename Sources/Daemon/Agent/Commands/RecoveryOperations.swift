@@ -1,8 +1,8 @@
 internal import Access
 internal import Addressing
 internal import ControlAPI
+internal import Formats
 internal import Gossip
-internal import Inspection
 internal import LeaseLedger
 
 /// Makes this machine the admin with the recovery code, on a member or on a machine that replaces a lost admin.

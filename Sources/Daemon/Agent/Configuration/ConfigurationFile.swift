@@ -1,5 +1,5 @@
 internal import Addressing
-internal import ControlAPI
+internal import Formats
 
 /// A file with one JSON object, as --config and --net-conf name it.
 struct ConfigurationFile {

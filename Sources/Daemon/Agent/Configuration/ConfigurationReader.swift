@@ -1,6 +1,7 @@
 internal import Addressing
 internal import ControlAPI
 internal import Dataplane
+internal import Formats
 internal import Glibc
 internal import LeaseLedger
 internal import Logging

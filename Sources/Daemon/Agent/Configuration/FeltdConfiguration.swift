@@ -1,7 +1,8 @@
 package import Addressing
-internal import ControlAPI
 internal import Dataplane
+internal import Formats
 package import LeaseLedger
+internal import LeaseStore
 package import Logging
 internal import POSIX
 
@@ -132,7 +133,7 @@ package struct FeltdConfiguration: Equatable, Sendable {
         }
         if let hostName, !hostName.isEmpty { name = hostName }
         objections += try apply(chosen)
-        let imported = "\(stateDirectory)/\(FlannelConfiguration.importedFile)"
+        let imported = StateDirectory(stateDirectory)[.importedSettings]
         isImported = Files.exists(imported)
         if isImported {
             objections += try apply(ConfigurationFile(path: imported).settings().filter { chosen[$0.key] == nil })
@@ -173,7 +174,7 @@ package struct FeltdConfiguration: Equatable, Sendable {
     var namesBackend: Bool { request.backend != nil || request.directRouting == true || isImported }
 
     /// Whether feltd has run on this machine.
-    var hasState: Bool { ["felt.db", "cluster"].contains { Files.exists("\(stateDirectory)/\($0)") } }
+    var hasState: Bool { [.database, .cluster].contains(where: StateDirectory(stateDirectory).has) }
 
     mutating func use(_ instance: Instance) {
         self.instance = instance

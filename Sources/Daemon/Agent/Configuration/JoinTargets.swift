@@ -1,5 +1,6 @@
 internal import Addressing
-internal import ControlAPI
+internal import Formats
+internal import LeaseStore
 internal import POSIX
 
 /// The values of --join: hosts, tokens, and files that hold a token. No message shows any part of a token.
@@ -58,7 +59,7 @@ extension ConfigurationReader {
     /// - Returns: nil if a member's file is lost or damaged, as after a power cut. A member needs no token.
     private func token(inFile path: String, _ stateDirectory: String) throws(ConfigurationError) -> JoinToken? {
         func damaged(_ problem: String) throws(ConfigurationError) -> JoinToken? {
-            let hasJoined = Files.exists(stateDirectory + "/cluster")
+            let hasJoined = StateDirectory(stateDirectory).has(.cluster)
             guard hasJoined, !InputFile.isStream(path), (try? KeyRingFile.read(in: stateDirectory)) != nil else {
                 throw fail(problem)
             }

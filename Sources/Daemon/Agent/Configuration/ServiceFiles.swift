@@ -1,7 +1,8 @@
 internal import Addressing
-internal import ControlAPI
+internal import Formats
 internal import FoundationEssentials
 internal import Glibc
+internal import LeaseStore
 internal import POSIX
 
 /// The files that configure feltd as a service: its settings, and the token with which the machine joined.
@@ -160,7 +161,7 @@ package struct ServiceFiles: Sendable {
         }
         guard let started = changed(running.runDirectory + "/feltd.sock") else { return settings }
         let netConf = try? ConfigurationFile(path: settings).settings()[.netConf]?.values.last
-        let imported = "\(running.stateDirectory)/\(FlannelConfiguration.importedFile)"
+        let imported = StateDirectory(running.stateDirectory)[.importedSettings]
         // `eraseInvitation` writes the token after the start.
         let tokenFile = storedToken?.isRecoveryLine == true ? nil : token
         let paths: [String?] = [settings, Self.environment, imported, tokenFile, netConf, running.keyFile]

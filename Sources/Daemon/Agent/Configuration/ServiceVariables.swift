@@ -1,4 +1,5 @@
-internal import ControlAPI
+internal import Addressing
+internal import Formats
 internal import Glibc
 internal import LeaseLedger
 internal import POSIX

@@ -1,5 +1,5 @@
 internal import Addressing
-internal import ControlAPI
+internal import Formats
 
 /// A setting of feltd, by the name of its flag without the dashes. The keys of --config are the same. Environment
 /// variables have the name in upper snake case, after FELTD_.

@@ -1,5 +1,5 @@
 internal import Addressing
-internal import ControlAPI
+internal import Formats
 
 /// A `feltd up` command for the operator to paste.
 package struct UpCommand: Sendable, CustomStringConvertible {

@@ -1,5 +1,8 @@
 internal import Addressing
 package import ControlAPI
+internal import Formats
+internal import Health
+internal import Problems
 
 /// feltd's state at one moment, as `feltd up` sees it.
 package struct UpSnapshot: Sendable {

@@ -7,6 +7,7 @@ internal import Inspection
 internal import LeaseLedger
 internal import Logging
 internal import Netlink
+internal import Problems
 internal import Routing
 internal import Synchronization
 

@@ -3,6 +3,7 @@ internal import ControlAPI
 internal import Gossip
 internal import LeaseLedger
 internal import Paths
+internal import Problems
 internal import Routing
 
 /// Asks the machines for their reports, and answers such requests.

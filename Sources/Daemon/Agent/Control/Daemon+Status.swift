@@ -2,10 +2,13 @@ internal import Addressing
 internal import ControlAPI
 internal import Dataplane
 internal import Gossip
+internal import Health
 internal import Inspection
 internal import LeaseLedger
 internal import POSIX
+internal import Problems
 internal import Routing
+internal import StateFiles
 
 /// Adds the machine's problems to the status.
 extension Daemon {

@@ -1,8 +1,9 @@
 internal import Addressing
-internal import ControlAPI
 internal import Dataplane
 internal import Glibc
 internal import Inspection
+internal import POSIX
+internal import StateFiles
 
 /// Tells the filter the addresses of the containers that are on Felt's network and on another one. The runtimes'
 /// watchers report them in names.d, with --no-names too.

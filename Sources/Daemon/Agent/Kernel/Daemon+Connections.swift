@@ -1,9 +1,9 @@
 internal import Addressing
-internal import ControlAPI
 internal import Dataplane
 internal import Gossip
 internal import LeaseLedger
 internal import Logging
+internal import Problems
 internal import Routing
 
 /// Reads the counters for the `ConnectionWatch`, and runs its tests.

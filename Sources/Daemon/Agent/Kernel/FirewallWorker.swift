@@ -1,10 +1,11 @@
 internal import Addressing
-internal import ControlAPI
 internal import Dataplane
 internal import Glibc
 internal import Inspection
+internal import LeaseStore
 internal import Logging
 internal import Netlink
+internal import StateFiles
 internal import Synchronization
 
 /// Runs the firewall's tools on their own thread: each call starts a process and takes some milliseconds.
@@ -30,13 +31,13 @@ actor FirewallWorker {
         instance = configuration.instance
         nameFiles = NameFiles(runDirectory: configuration.runDirectory)
         ContainerWatch.start(nameFiles, for: members)
-        role = IPv6Role(stateDirectory: stateDirectory)
+        role = IPv6Role(path: StateDirectory(stateDirectory)[.noIPv6Router])
         let trusted = TrustedBridges()
         bridges = BridgeWorker(trusted)
         keeper = FirewallKeeper(
             instance: instance, members: members, bridges: trusted,
-            bootRules: BootRules(stateDirectory: stateDirectory))
-        keeper.isOwnDockerBridge = { MadeNetwork.hasConfigured($0, beside: stateDirectory + "/felt.db") }
+            bootRules: BootRules(path: StateDirectory(stateDirectory)[.bootRules]))
+        keeper.isOwnDockerBridge = { MadeNetwork.hasConfigured($0, beside: StateDirectory(stateDirectory)[.database]) }
     }
 
     /// Whether the machine's interfaces need other rules now. False if an earlier call is about to find that out.

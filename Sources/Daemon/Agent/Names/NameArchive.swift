@@ -1,5 +1,6 @@
 internal import Gossip
 internal import LeaseLedger
+internal import LeaseStore
 internal import Logging
 internal import Names
 internal import POSIX
@@ -14,7 +15,7 @@ struct NameArchive {
     static let maxBytes = 64 << 20
 
     init(stateDirectory: String, at now: Instant) {
-        path = stateDirectory + "/names"
+        path = StateDirectory(stateDirectory)[.names]
         let stored = (try? Files.read(path, limit: Self.maxBytes)).flatMap(NameSnapshot.init(encoded:))
         saved = stored ?? NameSnapshot()
         schedule = SnapshotSchedule(isStored: stored != nil, at: now)

@@ -1,11 +1,13 @@
 internal import Addressing
 internal import ControlAPI
+internal import Formats
 internal import Glibc
 internal import Gossip
 internal import LeaseLedger
 internal import Logging
 internal import Names
 internal import POSIX
+internal import StateFiles
 
 /// Keeps this machine's list equal to names.d, and the hosts files equal to all lists.
 ///

@@ -1,10 +1,13 @@
 internal import Addressing
 internal import ControlAPI
+internal import Formats
 internal import Glibc
 internal import Gossip
+internal import Inspection
 internal import LeaseLedger
 internal import Names
 internal import POSIX
+internal import StateFiles
 
 /// Reads and writes feltd's files for names. Nothing is synced: they are in the run directory, and end with a reboot.
 struct NameStore {

@@ -7,6 +7,7 @@ internal import LeaseLedger
 internal import Logging
 internal import Names
 internal import POSIX
+internal import StateFiles
 internal import Synchronization
 
 /// Runs the `NameKeeper` on its own thread, so that names' files never hold up gossip or routes. The thread sees only the

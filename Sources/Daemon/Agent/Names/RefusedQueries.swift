@@ -1,8 +1,8 @@
-internal import ControlAPI
 internal import Glibc
 internal import LeaseLedger
 internal import Names
 internal import POSIX
+internal import StateFiles
 
 /// The ambiguous names for which clients on this machine have recently asked. The relay reports each query without an
 /// answer through a pipe.

@@ -1,6 +1,8 @@
 internal import Addressing
 internal import ControlAPI
+internal import Formats
 internal import Names
+internal import StateFiles
 
 /// Finds the names that a Compose service shares with a container outside its project. Pure.
 ///

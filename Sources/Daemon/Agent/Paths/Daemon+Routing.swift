@@ -3,6 +3,7 @@ internal import Addressing
 internal import ControlAPI
 internal import DataPath
 internal import Dataplane
+internal import Formats
 internal import Gossip
 internal import Inspection
 internal import LeaseLedger

@@ -3,6 +3,7 @@ internal import Addressing
 internal import ControlAPI
 internal import Dataplane
 internal import Gossip
+internal import Health
 internal import Inspection
 internal import LeaseLedger
 internal import LeaseStore

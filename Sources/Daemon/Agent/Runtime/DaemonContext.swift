@@ -1,11 +1,11 @@
 internal import Addressing
 internal import ControlAPI
 internal import Dataplane
-internal import Inspection
 internal import LeaseLedger
 internal import LeaseStore
 internal import Logging
 internal import Routing
+internal import StateFiles
 
 /// The daemon's configuration and workers, created once by `Launcher`.
 struct DaemonContext: Sendable {

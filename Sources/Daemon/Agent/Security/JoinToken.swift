@@ -1,6 +1,6 @@
 package import Addressing
-internal import ControlAPI
 internal import Crypto
+internal import Formats
 internal import LeaseLedger
 internal import LeaseStore
 

@@ -1,6 +1,7 @@
 internal import Addressing
 internal import Dataplane
 internal import LeaseLedger
+internal import LeaseStore
 internal import POSIX
 
 /// Decides what a machine's flags, kernel and address mean for its traffic in a cluster with given settings.
@@ -135,7 +136,7 @@ extension FeltdConfiguration {
 
     /// Why a machine on which feltd has never run may not create a cluster. Nil if it may, or if it joins one.
     func objectionToFirstStart(at address: AnyIPAddress) -> StartFailure? {
-        guard joins.isEmpty, !discovers, !hasState, !Files.exists(stateDirectory + "/identity"),
+        guard joins.isEmpty, !discovers, !hasState, !StateDirectory(stateDirectory).has(.identity),
             let settings = try? request.resolved()
         else { return nil }
         let policy = EncryptionPolicy(self, address: address, isNew: true)

@@ -28,8 +28,8 @@ extension Launcher {
 extension FeltdConfiguration {
     /// The networks of the clusters that were set aside.
     var leftNetworks: [(network: IPv4Block, ipv6: AnyIPBlock)] {
-        Files.entries(of: stateDirectory).filter { $0.hasPrefix("former-") }.compactMap { folder in
-            guard let state = try? LeaseStoreReader(stateDirectory: "\(stateDirectory)/\(folder)").readAll(),
+        StateDirectory(stateDirectory).formerClusters.compactMap { folder in
+            guard let state = try? LeaseStoreReader(stateDirectory: folder.path).readAll(),
                 let settings = state.settings, let clusterID = state.clusterID
             else { return nil }
             return (settings.pool.network, IPv6Pool(settings, clusterID: clusterID).network)

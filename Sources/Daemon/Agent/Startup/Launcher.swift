@@ -166,7 +166,7 @@ package struct Launcher: Sendable {
         let awaitsIPv4Until = ContinuousClock.now + .seconds(30)
         // The rules that are loaded at boot list no bridge, and would cut local virtual machines off meanwhile.
         let bridges = TrustedBridges()
-        let bootRules = BootRules(stateDirectory: configuration.stateDirectory)
+        let bootRules = BootRules(path: StateDirectory(configuration.stateDirectory)[.bootRules])
         func pause() async {
             await Threads.run { bridges.update(in: bootRules.read()) }
             try? await Task.sleep(for: .milliseconds(500))

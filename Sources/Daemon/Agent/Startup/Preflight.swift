@@ -1,6 +1,6 @@
 internal import Addressing
-internal import ControlAPI
 internal import Dataplane
+internal import Formats
 internal import Glibc
 internal import LeaseLedger
 internal import LeaseStore

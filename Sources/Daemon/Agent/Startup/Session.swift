@@ -1,15 +1,14 @@
 internal import Access
 internal import Addressing
-internal import ControlAPI
 internal import Dataplane
 internal import Glibc
 internal import Gossip
-internal import Inspection
 internal import LeaseLedger
 internal import LeaseStore
 internal import Logging
 internal import POSIX
 internal import Routing
+internal import StateFiles
 
 /// State that survives a change of identity within one process.
 struct Session: Sendable {

@@ -1,12 +1,13 @@
 internal import Addressing
 internal import ControlAPI
 internal import Dataplane
-internal import Inspection
+internal import Formats
 internal import LeaseLedger
 internal import LeaseStore
 internal import Logging
 internal import POSIX
 internal import Routing
+internal import StateFiles
 internal import Synchronization
 
 /// Writes the store on its own thread. If the database is damaged, removed or replaced while the daemon runs, it opens
@@ -102,14 +103,14 @@ actor StoreWriter {
         } else {
             do { lastGuests = try file.read() } catch {
                 reading.problem = "\(error)"
-                return (reading, .failure(error))
+                return (reading, .failure(ControlError(.unhealthy, "\(error)")))
             }
         }
         let result = Result {
             var guests = lastGuests
             let value = try change(&guests)
             guard !dryRun, guests != lastGuests || reading.problem != nil else { return value }
-            try file.write(guests)
+            do { try file.write(guests) } catch { throw ControlError(.failed, "\(error)") }
             lastGuests = guests
             reading.problem = nil
             return value

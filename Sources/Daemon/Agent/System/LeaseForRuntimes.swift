@@ -1,8 +1,9 @@
 package import Addressing
-internal import ControlAPI
 internal import Dataplane
+internal import Formats
 internal import Glibc
 internal import Gossip
+internal import Inspection
 internal import LeaseLedger
 package import POSIX
 internal import Routing

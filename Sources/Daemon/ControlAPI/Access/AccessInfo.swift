@@ -1,4 +1,5 @@
 package import Addressing
+package import Problems
 
 /// The roster as a node knows it. The keys are those of `leasectl access -o json`.
 package struct AccessInfo: Codable, Hashable, Sendable {

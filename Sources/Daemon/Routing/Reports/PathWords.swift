@@ -3,6 +3,7 @@ internal import ControlAPI
 internal import DataPath
 internal import Dataplane
 internal import LeaseLedger
+internal import Problems
 
 /// Describes a `PathFinding`, and names the command that leads to its fix. The finding may be this node's or a peer's.
 ///

@@ -1,7 +1,9 @@
 internal import ControlAPI
 internal import DataPath
 package import Gossip
+internal import Health
 package import LeaseLedger
+internal import Problems
 
 /// A machine's report on itself, sent when an operator asks. It fits in one datagram, even through a relay.
 ///

@@ -1,6 +1,10 @@
 internal import Addressing
 internal import ControlAPI
+internal import Formats
+internal import Health
 internal import Inspection
+internal import Problems
+internal import StateFiles
 
 /// Faults between an application and this machine's kernel: in a runtime's networks, and in a container's own routes and
 /// resolver.

@@ -1,5 +1,8 @@
 internal import Addressing
-internal import ControlAPI
+internal import Formats
+internal import Health
+internal import Inspection
+internal import Problems
 
 /// Containers' packets that arrived at this machine and were not forwarded.
 enum FirewallChecks {

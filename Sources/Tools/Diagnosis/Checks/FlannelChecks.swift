@@ -1,6 +1,7 @@
 internal import Addressing
-internal import ControlAPI
+internal import Formats
 internal import POSIX
+internal import Problems
 
 /// A flannel that was installed after Felt, such as that of k3s.
 enum FlannelChecks {

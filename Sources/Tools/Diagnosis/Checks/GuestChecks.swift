@@ -1,5 +1,8 @@
 internal import Addressing
 internal import ControlAPI
+internal import Formats
+internal import Health
+internal import Problems
 
 /// Why this machine's devices and clients are not reached.
 enum GuestChecks {

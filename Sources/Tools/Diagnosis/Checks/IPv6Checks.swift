@@ -1,8 +1,9 @@
 internal import Addressing
 internal import ControlAPI
 internal import Dataplane
-internal import Inspection
+internal import Health
 internal import Netlink
+internal import Problems
 
 /// The kernel's state on a machine whose containers should have IPv6.
 struct IPv6Facts {

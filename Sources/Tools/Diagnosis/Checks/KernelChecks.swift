@@ -1,6 +1,10 @@
 internal import Addressing
 internal import ControlAPI
+internal import Formats
+internal import Health
 internal import Inspection
+internal import Problems
+internal import StateFiles
 
 /// How the kernel forwards containers' packets.
 enum KernelChecks {

@@ -1,4 +1,7 @@
 internal import ControlAPI
+internal import Formats
+internal import Health
+internal import Problems
 
 /// Why a machine with --metered costs more than it should.
 enum MeteredChecks {

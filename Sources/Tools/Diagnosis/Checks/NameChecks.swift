@@ -1,5 +1,9 @@
 internal import Addressing
 internal import ControlAPI
+internal import Formats
+internal import Health
+internal import Inspection
+internal import Problems
 
 /// Checks of containers' names.
 enum NameChecks {

@@ -1,6 +1,9 @@
 internal import Addressing
 internal import ControlAPI
+internal import Formats
+internal import Health
 internal import POSIX
+internal import Problems
 
 /// The daemon of this node.
 enum DaemonChecks {

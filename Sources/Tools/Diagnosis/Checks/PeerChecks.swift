@@ -1,7 +1,10 @@
 internal import Addressing
 internal import ControlAPI
+internal import Formats
+internal import Health
 internal import Inspection
 internal import Netlink
+internal import Problems
 
 extension PingResults {
     var isLive: Bool { liveness == .alive }

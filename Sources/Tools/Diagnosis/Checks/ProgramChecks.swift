@@ -1,4 +1,6 @@
-internal import ControlAPI
+internal import Formats
+internal import Inspection
+internal import Problems
 
 /// Whether the other programs of this machine are those that Felt needs.
 enum ProgramChecks {

@@ -1,9 +1,13 @@
 package import Addressing
 package import ControlAPI
 internal import Dataplane
+internal import Formats
 internal import Glibc
+internal import Health
 internal import Inspection
 internal import POSIX
+package import Problems
+package import StateFiles
 
 /// Collects the facts from the daemon, the kernel, the machine's files and the peers. Changes nothing.
 ///

@@ -85,7 +85,7 @@ struct DaemonCollector {
         if let state = try? LeaseStoreReader(database: database).read().state {
             return !state.settingsAgreed && state.peers.isEmpty
         }
-        let files: [String] = [database, "\(Files.parent(of: database))/identity"]
+        let files: [String] = [database, StateDirectory(ofDatabase: database)[.identity]]
         return files.allSatisfy { (path: String) in access(path, F_OK) != 0 && errno == ENOENT }
     }
 }

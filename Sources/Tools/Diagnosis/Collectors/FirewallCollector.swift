@@ -1,10 +1,13 @@
 internal import Addressing
 internal import ControlAPI
 internal import Dataplane
+internal import Formats
 internal import Glibc
+internal import Health
 internal import Inspection
 internal import Netlink
 internal import POSIX
+internal import Problems
 
 extension Facts {
     package struct Firewall: Sendable {

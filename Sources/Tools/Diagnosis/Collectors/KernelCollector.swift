@@ -1,6 +1,7 @@
 internal import Addressing
 internal import ControlAPI
 internal import Dataplane
+internal import Health
 internal import Inspection
 internal import Netlink
 

@@ -3,6 +3,8 @@ internal import ControlAPI
 internal import Dataplane
 internal import Inspection
 internal import POSIX
+internal import Problems
+internal import StateFiles
 
 extension Facts {
     package struct Programs: Sendable {

@@ -1,5 +1,6 @@
 internal import Addressing
 internal import ControlAPI
+internal import Formats
 internal import Glibc
 package import POSIX
 

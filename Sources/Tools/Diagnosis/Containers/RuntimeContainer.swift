@@ -1,5 +1,5 @@
 package import Addressing
-package import ControlAPI
+package import Formats
 
 /// A network as Docker's API describes it.
 package struct RuntimeNetworkInfo: Sendable {

@@ -1,7 +1,10 @@
+internal import Addressing
 import ArgumentParser
 internal import ControlAPI
+internal import Formats
 internal import Glibc
 internal import Inspection
+internal import LeaseLedger
 internal import Synchronization
 
 struct AccessCommand: ParsableCommand {

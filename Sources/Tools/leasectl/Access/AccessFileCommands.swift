@@ -1,6 +1,7 @@
 internal import Addressing
 import ArgumentParser
 internal import ControlAPI
+internal import Formats
 internal import POSIX
 
 struct ApplyAccess: ParsableCommand {

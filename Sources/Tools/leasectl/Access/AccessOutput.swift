@@ -1,6 +1,7 @@
 internal import Addressing
 internal import ControlAPI
-internal import Inspection
+internal import Formats
+internal import LeaseLedger
 
 extension OperationOptions {
     /// Changes the roster and prints the effect. With --wait it returns when every live member enforces the change.

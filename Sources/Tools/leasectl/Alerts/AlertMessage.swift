@@ -1,4 +1,6 @@
 internal import ControlAPI
+internal import Formats
+internal import Problems
 
 /// A message for the owner. The keys are those of `leasectl alert -o json`. `AlertText` writes the text.
 struct AlertMessage: Codable, Equatable {

@@ -1,4 +1,6 @@
 internal import ControlAPI
+internal import Health
+internal import Problems
 
 /// The state of each fault, as one survey of the cluster shows it. Pure.
 struct AlertSurvey {

@@ -1,6 +1,8 @@
 internal import Addressing
 internal import ControlAPI
+internal import Formats
 internal import Glibc
+internal import Problems
 
 /// Puts alerts into words: a verdict, a paragraph for each kind of fault, and the machines that still have one.
 struct AlertText {

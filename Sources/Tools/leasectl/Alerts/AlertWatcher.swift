@@ -1,7 +1,9 @@
 internal import Addressing
 internal import ControlAPI
+internal import Formats
 internal import FoundationEssentials
 internal import Glibc
+internal import Health
 internal import POSIX
 
 /// The loop of `leasectl alert`: it surveys the cluster, stores what it has learnt, and delivers the messages.

@@ -1,5 +1,8 @@
 internal import Addressing
 internal import ControlAPI
+internal import Formats
+internal import Health
+internal import Problems
 
 /// A value of --expect: a container that should be running, so that its name is published.
 struct ExpectedName {

@@ -1,6 +1,6 @@
 internal import Diagnosis
-internal import Inspection
 internal import POSIX
+internal import StateFiles
 
 /// The options of the running dockerd. It does not start if its file has one of them, too.
 struct DockerCommandLine {

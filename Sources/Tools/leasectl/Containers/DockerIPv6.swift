@@ -1,4 +1,4 @@
-internal import ControlAPI
+internal import Formats
 internal import POSIX
 
 /// Predicts whether Docker refuses a network with IPv6.

@@ -2,8 +2,8 @@ internal import Addressing
 internal import ControlAPI
 internal import Diagnosis
 internal import Glibc
-internal import Inspection
 internal import POSIX
+internal import StateFiles
 
 /// Keeps the guests' addresses from the containers of a podman that uses CNI.
 ///

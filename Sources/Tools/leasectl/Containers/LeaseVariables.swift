@@ -3,6 +3,7 @@ internal import ControlAPI
 internal import Dataplane
 internal import Diagnosis
 internal import Documents
+internal import Formats
 internal import Netlink
 
 /// The machine's lease, read from subnet.env: lines of KEY=VALUE. Unknown keys are ignored. Every value is validated,

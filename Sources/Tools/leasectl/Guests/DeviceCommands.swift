@@ -2,7 +2,7 @@ internal import Addressing
 import ArgumentParser
 internal import ControlAPI
 internal import Dataplane
-internal import Inspection
+internal import LeaseLedger
 
 struct DeviceCommand: ParsableCommand {
     static let configuration = CommandConfiguration(

@@ -2,7 +2,8 @@ internal import Addressing
 import ArgumentParser
 internal import ControlAPI
 internal import Dataplane
-internal import Inspection
+internal import Formats
+internal import StateFiles
 
 /// The options of the commands that change this machine's devices and clients.
 struct GuestOptions: ParsableArguments {

@@ -1,5 +1,4 @@
 import ArgumentParser
-internal import ControlAPI
 internal import Glibc
 internal import POSIX
 

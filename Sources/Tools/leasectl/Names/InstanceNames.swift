@@ -1,4 +1,4 @@
-internal import ControlAPI
+internal import Formats
 
 /// The instances of Incus or LXD, in all projects. No event announces an address from DHCP.
 struct InstanceNames: NameSource {

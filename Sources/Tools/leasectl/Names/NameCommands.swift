@@ -2,6 +2,7 @@ internal import Addressing
 import ArgumentParser
 internal import ControlAPI
 internal import POSIX
+internal import StateFiles
 
 struct NamesCommand: ParsableCommand {
     static let configuration = CommandConfiguration(

@@ -3,8 +3,10 @@ import ArgumentParser
 internal import ControlAPI
 internal import Dataplane
 internal import Glibc
+internal import NameService
 internal import Netlink
 internal import POSIX
+internal import StateFiles
 
 /// Runs in front of dnsmasq, as its child. It listens at the names' port, and passes each query on to dnsmasq.
 ///

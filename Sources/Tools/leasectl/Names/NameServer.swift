@@ -1,7 +1,9 @@
 internal import Addressing
 internal import ControlAPI
 internal import Glibc
+internal import Inspection
 internal import POSIX
+internal import StateFiles
 
 /// Replaces this process with a dnsmasq that answers from feltd's hosts files and asks no other machine.
 struct NameServer {

@@ -1,4 +1,4 @@
-internal import ControlAPI
+internal import NameService
 
 /// The UDP queries that the relay has passed on to dnsmasq, and those that wait for a name.
 ///

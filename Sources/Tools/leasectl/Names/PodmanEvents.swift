@@ -1,4 +1,4 @@
-internal import ControlAPI
+internal import Inspection
 
 /// Decides which of podman's events call for a new listing. Pure.
 ///

@@ -1,5 +1,6 @@
-internal import ControlAPI
 internal import Diagnosis
+internal import Formats
+internal import Inspection
 
 /// podman's containers. It has no daemon, but describes them as Docker does.
 final class PodmanNames: NameSource, EventFilter {

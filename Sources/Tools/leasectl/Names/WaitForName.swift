@@ -1,9 +1,12 @@
 internal import Addressing
 import ArgumentParser
 internal import ControlAPI
+internal import Formats
 internal import Glibc
 internal import Inspection
+internal import NameService
 internal import POSIX
+internal import StateFiles
 
 struct WaitForName: ParsableCommand {
     static let configuration = CommandConfiguration(

@@ -1,7 +1,9 @@
 internal import Addressing
 internal import ControlAPI
+internal import Formats
 internal import Glibc
 internal import POSIX
+internal import StateFiles
 internal import Synchronization
 
 /// A watcher's file in names.d, and the locks by which feltd and doctor tell whether it is current.

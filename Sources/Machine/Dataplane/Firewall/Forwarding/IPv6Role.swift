@@ -14,7 +14,7 @@ package struct IPv6Role: Sendable {
     private var wasHost: Bool?
     private var previous: Forwarding?
 
-    package init(stateDirectory: String) { path = "\(stateDirectory)/no-ipv6-router" }
+    package init(path: String) { self.path = path }
 
     /// - Returns: whether the machine must not pass packets between its other networks.
     mutating func follow(_ wanted: Forwarding, in network: AnyIPBlock) -> Bool {

@@ -22,7 +22,7 @@ package struct BootRules: Sendable {
     /// The file's text, empty if there is none. Nil until it is known, so that the disk is asked only after a change.
     private var text: String?
 
-    package init(stateDirectory: String) { path = "\(stateDirectory)/boot.nft" }
+    package init(path: String) { self.path = path }
 
     package func read() -> Saved { Saved(text: String(decoding: (try? Files.read(path)) ?? [], as: UTF8.self)) }
 

@@ -1,6 +1,7 @@
 internal import Addressing
 internal import ControlAPI
 internal import Glibc
+internal import LeaseStore
 internal import POSIX
 
 /// A container on a runtime's network, with everything that it has to keep when the network is recreated.
@@ -82,7 +83,8 @@ struct UnconnectedContainers {
     private let path: String
 
     init(of network: some RuntimeNetwork, beside database: String) {
-        path = Files.parent(of: database) + "/unconnected-\(network.runtime.rawValue)-\(network.name)"
+        path = StateDirectory(ofDatabase: database).unconnectedContainers(
+            runtime: network.runtime.rawValue, network: network.name)
     }
 
     var containers: [AttachedContainer] {

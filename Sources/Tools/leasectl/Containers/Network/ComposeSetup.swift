@@ -1,7 +1,7 @@
 internal import Addressing
-internal import ControlAPI
 internal import Inspection
 internal import POSIX
+internal import StateFiles
 
 /// `leasectl network docker --compose`: makes the lease Docker's address pool. `DockerDefaults` composes the new file.
 struct ComposeSetup {

@@ -2,9 +2,11 @@ internal import Addressing
 internal import ControlAPI
 internal import Dataplane
 internal import Diagnosis
+internal import Formats
 internal import Inspection
 internal import Netlink
 internal import POSIX
+internal import StateFiles
 
 /// A bridge network of Docker.
 struct DockerNetwork: ReplaceableNetwork {

@@ -1,5 +1,5 @@
 internal import Addressing
-internal import ControlAPI
+internal import Formats
 
 /// The free addresses of one family in a Docker network. Pure.
 ///

@@ -1,5 +1,4 @@
 internal import Addressing
-internal import ControlAPI
 internal import Dataplane
 
 /// How a runtime's network leaves the guests' block alone. A new network does so before the first guest, so that it

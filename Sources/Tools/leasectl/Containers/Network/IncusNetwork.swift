@@ -1,6 +1,6 @@
 internal import Addressing
-internal import ControlAPI
-internal import Inspection
+internal import Formats
+internal import StateFiles
 
 /// A managed bridge of Incus or LXD. Both change a network in place, and its containers follow when they restart.
 struct IncusNetwork: RuntimeNetwork {

@@ -1,9 +1,11 @@
 internal import Addressing
 import ArgumentParser
 internal import ControlAPI
+internal import Formats
 internal import Glibc
-internal import Inspection
+internal import LeaseStore
 internal import POSIX
+internal import StateFiles
 
 struct NetworkCommand: ParsableCommand {
     static let configuration = CommandConfiguration(
@@ -61,7 +63,7 @@ struct NetworkCommand: ParsableCommand {
 
     func run() throws {
         // Two concurrent runs would each mistake the other's bridge for a leftover.
-        if !dryRun { lock(in: Files.parent(of: options.database)) }
+        if !dryRun { lock(in: StateDirectory(ofDatabase: options.database)) }
         let daemonFile = daemonFile ?? runtime.daemonFile(beside: options.database)
         var lease = try readLease()
         var outcome: NetworkOutcome?
@@ -85,9 +87,9 @@ struct NetworkCommand: ParsableCommand {
 
     /// Waits until no other `leasectl network` runs on this machine, and keeps others waiting until this process ends.
     /// A user who may not write into the folder does not wait.
-    private func lock(in folder: String) {
-        try? Files.makeDirectories(folder)
-        let file = open("\(folder)/network.lock", O_RDWR | O_CREAT | O_CLOEXEC, 0o600)
+    private func lock(in folder: StateDirectory) {
+        try? Files.makeDirectories(folder.path)
+        let file = open(folder[.networkLock], O_RDWR | O_CREAT | O_CLOEXEC, 0o600)
         if file >= 0 { _ = lockf(file, F_LOCK, 0) }
     }
 

@@ -1,6 +1,6 @@
 internal import ControlAPI
-internal import Inspection
 internal import Netlink
+internal import StateFiles
 
 /// The state that `leasectl network` reads before it plans.
 struct NetworkFacts {

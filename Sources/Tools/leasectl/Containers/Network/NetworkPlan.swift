@@ -1,6 +1,8 @@
 internal import Addressing
 internal import ControlAPI
 internal import Inspection
+internal import Problems
+internal import StateFiles
 
 /// The steps that `leasectl network` will run, and the messages that it will print. Pure.
 struct NetworkPlan {

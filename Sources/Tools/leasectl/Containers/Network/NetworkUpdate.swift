@@ -1,7 +1,7 @@
 internal import ControlAPI
 internal import Glibc
-internal import Inspection
 internal import POSIX
+internal import StateFiles
 
 /// Applies a `NetworkPlan`, and stores what is left to do, so that the next run can go on after a failure.
 struct NetworkUpdate {

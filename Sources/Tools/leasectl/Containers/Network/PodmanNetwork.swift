@@ -1,6 +1,8 @@
 internal import Addressing
 internal import ControlAPI
 internal import Diagnosis
+internal import Formats
+internal import Inspection
 
 /// A bridge network of podman.
 struct PodmanNetwork: ReplaceableNetwork {

@@ -1,7 +1,7 @@
 internal import Addressing
-internal import ControlAPI
 internal import Diagnosis
-internal import Inspection
+internal import Formats
+internal import StateFiles
 
 /// A network of Docker or podman. Neither runtime can change a network, so it is replaced under its containers.
 protocol ReplaceableNetwork: RuntimeNetwork {

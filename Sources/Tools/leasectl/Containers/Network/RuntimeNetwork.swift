@@ -1,7 +1,8 @@
 internal import Addressing
 internal import ControlAPI
 internal import Diagnosis
-internal import Inspection
+internal import Formats
+internal import StateFiles
 
 /// A runtime's network whose containers get addresses of this machine's lease. Each runtime has one such type.
 ///

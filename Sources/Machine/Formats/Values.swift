@@ -10,15 +10,6 @@ package struct ValueError: Error, Hashable, Sendable, CustomStringConvertible {
 }
 
 extension StringProtocol {
-    /// The text without white space at its ends, including the invisible kinds that come from web pages.
-    package var trimmed: String {
-        let isVisible = { (character: Character) in
-            !character.isWhitespace && character != "\u{200B}" && character != "\u{FEFF}"
-        }
-        guard let first = firstIndex(where: isVisible), let last = lastIndex(where: isVisible) else { return "" }
-        return String(self[first...last])
-    }
-
     /// The line up to its comment. As in a shell, a comment is a # at the start of a word.
     package var withoutComment: SubSequence {
         let start = indices.first { self[$0] == "#" && ($0 == startIndex || self[index(before: $0)].isWhitespace) }

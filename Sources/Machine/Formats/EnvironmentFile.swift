@@ -1,3 +1,5 @@
+internal import Addressing
+
 /// A file of shell variables, such as subnet.env and /etc/default/feltd.
 package enum EnvironmentFile {
     /// Reads assignments as a shell does, with quotes, `export` and comments; the last one wins. Expands nothing. As

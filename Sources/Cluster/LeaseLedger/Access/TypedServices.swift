@@ -1,10 +1,12 @@
 internal import Addressing
-package import ControlAPI
-internal import LeaseLedger
 
 /// Translates the services of an allow rule from the notations of Docker, ufw, iptables and Tailscale into Felt's.
 /// What is ambiguous is refused.
 package enum TypedServices {
+    package struct Failure: Error, CustomStringConvertible {
+        package let description: String
+    }
+
     private enum Entry {
         /// `tcp/80` or `tcp:80`.
         case leading(transport: Substring, ports: Substring)
@@ -35,13 +37,12 @@ package enum TypedServices {
 
     /// - Parameter words: lists with commas or blanks.
     /// - Returns: nil for all traffic, which no words mean too.
-    package static func parse(_ words: [String]) throws(ControlError) -> [String]? {
+    package static func parse(_ words: [String]) throws(Failure) -> [String]? {
         guard !words.isEmpty, words.map({ $0.trimmed.lowercased() }) != [any] else { return nil }
         try refuseTwoReadings(words)
         let services = translate(words)
         if let wrong = services.first(where: { AllowRule.Service(parsing: $0) == nil }) {
-            throw ControlError(
-                .badRequest, "\(quoted(wrong)) is not a service; write tcp/5432, udp/5000-5100, tcp or icmp")
+            throw Failure(description: "\(quoted(wrong)) is not a service; write tcp/5432, udp/5000-5100, tcp or icmp")
         }
         return services
     }
@@ -54,7 +55,7 @@ package enum TypedServices {
     }
 
     /// Refuses `tcp,udp/53` and `53/tcp,udp`: the port may belong to both protocols, or to one.
-    private static func refuseTwoReadings(_ words: [String]) throws(ControlError) {
+    private static func refuseTwoReadings(_ words: [String]) throws(Failure) {
         let texts = entries(in: words).map { $0.lowercased() }
         for (place, whole) in texts.enumerated() where ["tcp", "udp"].contains(whole) {
             for (index, text) in texts.enumerated() {
@@ -71,9 +72,9 @@ package enum TypedServices {
                 }
                 guard transport != whole, ports != "*" else { continue }
                 let other = service(transport, ports)
-                throw ControlError(
-                    .badRequest,
-                    "\(quoted(texts.joined(separator: ","))) can be read in two ways; write \(service(whole[...], ports)),\(other) "
+                throw Failure(
+                    description:
+                        "\(quoted(texts.joined(separator: ","))) can be read in two ways; write \(service(whole[...], ports)),\(other) "
                         + "for the same ports, or \(whole)/1-65535,\(other) for every \(whole.uppercased()) port")
             }
         }

@@ -1,18 +1,6 @@
-package import Addressing
+internal import Addressing
 internal import Glibc
 package import POSIX
-
-extension Instance {
-    /// The domain of its containers' names.
-    package var nameSuffix: String { table + ".internal" }
-    /// The systemd unit of `leasectl names serve`.
-    package var nameServerUnit: String { name.map { "felt-dns@\($0)" } ?? "felt-dns" }
-
-    /// The systemd unit of `leasectl names watch`.
-    package func nameWatcherUnit(_ runtime: String) -> String {
-        "felt-names@\(runtime)" + (name.map { ":\($0)" } ?? "")
-    }
-}
 
 /// The files in the run directory through which feltd, the watchers and dnsmasq exchange names.
 package struct NameFiles: Sendable {

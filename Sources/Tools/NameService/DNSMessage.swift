@@ -1,3 +1,5 @@
+internal import Inspection
+
 /// A DNS query or answer (RFC 1035 §4.1). Only its header is known to be complete.
 package struct DNSMessage {
     /// A resource record, by its places in the message.

@@ -1,5 +1,4 @@
 internal import Glibc
-package import POSIX
 
 /// Notices when files in folders are written, renamed or removed (inotify(7)). It does not say which.
 package final class FolderWatch {

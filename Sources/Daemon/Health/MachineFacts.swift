@@ -1,4 +1,6 @@
 package import Addressing
+package import ControlAPI
+package import Problems
 
 /// The facts about a machine that `Detectors` judge. feltd and doctor gather them, and a fact that they have not read
 /// stays nil or empty.
@@ -171,17 +173,6 @@ package struct MachineFacts: Sendable {
 
     /// The problems that feltd reports. A problem is left out if its cause is reported too.
     package var problems: [Problem] { Detectors.all.filter { $0.isReported(in: self) }.map(\.problem).roots }
-}
-
-/// A fault of containers that only their owner may repair.
-package struct ContainerRepair: Codable, Hashable, Sendable {
-    package let what: String
-    package let fix: Fix
-
-    package init(what: String, fix: Fix) {
-        self.what = what
-        self.fix = fix
-    }
 }
 
 extension StatusInfo {

@@ -1,59 +1,45 @@
 package import Addressing
 package import ControlAPI
+internal import Formats
 internal import Glibc
 internal import POSIX
+package import Problems
+package import StateFiles
 
-/// The repairs that `leasectl network` has left to the operator. They are kept in a file beside the database, because
-/// feltd may not ask the runtime. The file only names containers: the kernel tells whether they still need a repair.
-package struct NetworkBacklog: Codable, Equatable, Sendable {
-    package struct Container: Codable, Equatable, Sendable {
-        package let id: String
-        package let name: String
-        /// The container's Compose service. Nil unless Compose runs the container as a service.
-        package let service: ComposeService?
-        /// Whether Docker knows its network by an ID, and so connects it to no successor.
-        package var isBound = false
-        fileprivate var isRunning: Bool
+extension MadeNetwork {
+    /// The command that brings it up to date.
+    package var command: Wording { "\(.leasectl) network \(runtime) --name \(name.asShellWord)" }
 
-        /// - Parameter inspected: the runtime's description of it.
-        package init(name: String, inspected: JSONValue?) {
-            self.name = name
-            id = inspected?["Id"]?.string ?? ""
-            service = inspected.flatMap(ComposeService.init)
-            isRunning = inspected?["State"]?["Running"] == .bool(true)
+    /// Whether the runtime answers that it has no such network.
+    package var isMissing: Bool {
+        let verb = runtime == "docker" || runtime == "podman" ? "inspect" : "show"
+        let command = [runtime == "lxd" ? "lxc" : runtime, "network", verb, name]
+        guard let run = try? ChildProcess.run(command, limit: .seconds(5)), run.end != .exited(status: 0) else {
+            return false
+        }
+        return ["not found", "no such network"].contains { run.output.lowercased().contains($0) }
+    }
+}
+
+extension NameFiles {
+    /// The runtimes whose watchers should run and do not.
+    /// - Parameters:
+    ///   - wanted: the network whose containers should have names, even if its watcher has never run.
+    ///   - root: a prefix of the path of systemd's files.
+    package func deadWatchers(of instance: Instance, wanted: MadeNetwork?, root: String = "") -> [String] {
+        Self.runtimes.filter { runtime in
+            if let file = try? Descriptor(opening: lock(of: runtime), flags: O_RDONLY | O_NONBLOCK) {
+                guard lockf(file.number, F_TEST, 0) == 0 else { return false }
+                if Files.exists("\(sources)/\(runtime)") { return true }
+            }
+            let unit = "\(root)/etc/systemd/system/\(instance.nameWatcherUnit(runtime)).service"
+            return wanted?.runtime == runtime && Files.target(ofLink: unit) != "/dev/null"
         }
     }
+}
 
-    package let network: MadeNetwork
-    /// The containers that were taken off the network, and not connected again.
-    package var disconnected: [Container] = []
-    /// The containers for whose sake an outdated network was kept.
-    package var keptFor: [Container] = []
-    /// The MTU of that network. A bridge without ports does not show it.
-    package var keptMTU: UInt32?
-    /// True if the outdated network leaves masquerading to feltd.
-    package var keptWithoutNAT: Bool?
-
-    package init(network: MadeNetwork) { self.network = network }
-
-    /// Reads the file beside the database. Returns nil if nothing is left to do, or if the file cannot be read.
-    package init?(beside database: String) {
-        guard let stored = try? JSONLine.decode(Self.self, from: Files.read(Self.path(beside: database))) else {
-            return nil
-        }
-        self = stored
-    }
-
-    private static func path(beside database: String) -> String { Files.parent(of: database) + "/network-backlog" }
-
-    package func save(beside database: String) throws {
-        if disconnected.isEmpty, keptFor.isEmpty {
-            unlink(Self.path(beside: database))
-        } else if self != NetworkBacklog(beside: database) {
-            try Files.write(JSONLine.encode(self), to: Self.path(beside: database))
-        }
-    }
-
+/// What is left of the backlog, and how the operator repairs it.
+extension NetworkBacklog {
     /// The disconnected containers that run, and have no route to the machine's subnet.
     package func runningOutside(_ subnet: IPv4Block) -> [Container] {
         guard !disconnected.isEmpty else { return [] }
@@ -67,8 +53,6 @@ package struct NetworkBacklog: Codable, Equatable, Sendable {
         }
         return running
     }
-
-    // MARK: Repairs
 
     package func reconnection(of containers: [Container]) -> ContainerRepair {
         let first = containers.allSatisfy(\.isBound) ? nil : network.command
@@ -107,27 +91,7 @@ extension [NetworkBacklog.Container] {
     }
 }
 
-/// A service of a Compose project, as the labels of its containers describe it.
-package struct ComposeService: Codable, Hashable, Sendable {
-    let project: String
-    let name: String
-    /// The options with which Compose finds the project's files from any folder.
-    let options: [String]
-
-    fileprivate init?(of container: JSONValue) {
-        func label(_ name: String) -> String? { container["Config"]?["Labels"]?["com.docker.compose.\(name)"]?.string }
-        func repeated(_ option: String, for name: String) -> [String] {
-            (label(name) ?? "").split(separator: ",").flatMap { [option, String($0)] }
-        }
-        guard let project = label("project"), let name = label("service"), label("oneoff") != "True" else { return nil }
-        self.project = project
-        self.name = name
-        let folder = label("project.working_dir").map { ["--project-directory", $0] } ?? []
-        let files =
-            repeated("-f", for: "project.config_files") + repeated("--env-file", for: "project.environment_file")
-        options = ["-p", project] + folder + files
-    }
-
+extension ComposeService {
     /// Returns the Compose commands that recreate the containers. Unlike `down`, they keep anonymous volumes. A service
     /// that they name needs no profile.
     fileprivate static func commands(recreating containers: [NetworkBacklog.Container]) -> [String] {

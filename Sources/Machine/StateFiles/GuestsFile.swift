@@ -1,12 +1,25 @@
 internal import Addressing
-internal import ControlAPI
 package import Dataplane
+internal import Formats
 internal import LeaseLedger
 internal import LeaseStore
 internal import POSIX
 
 /// The file `guests` beside the database: one JSON document with a format number. It holds no secret.
 package struct GuestsFile {
+    package enum Failure: Error, CustomStringConvertible {
+        case unreadable(path: String, reason: String)
+        case unwritable(path: String, reason: String)
+
+        package var description: String {
+            switch self {
+            case .unreadable(let path, let reason):
+                "\(path.shown) cannot be read: \(reason); restore it, or move it away and add the devices and clients again"
+            case .unwritable(let path, let reason): "\(path.shown) cannot be written: \(reason); nothing has changed"
+            }
+        }
+    }
+
     private struct Header: Decodable {
         var format: Int
     }
@@ -53,7 +66,7 @@ package struct GuestsFile {
     private static let format = 1
     package let path: String
 
-    package init(besideDatabase database: String) { path = Files.parent(of: database) + "/guests" }
+    package init(besideDatabase database: String) { path = StateDirectory(ofDatabase: database)[.guests] }
 
     /// - Throws: if any part cannot be understood. A guest that was read in part could lose its limits.
     package func read() throws -> Guests {
@@ -74,10 +87,7 @@ package struct GuestsFile {
             }
             return guests
         } catch {
-            throw ControlError(
-                .unhealthy,
-                "\(path.shown) cannot be read: \(JSONLine.explain(error)); restore it, or move it away and add the "
-                    + "devices and clients again")
+            throw Failure.unreadable(path: path, reason: JSONLine.explain(error))
         }
     }
 
@@ -100,7 +110,7 @@ package struct GuestsFile {
             vacancies: guests.vacancies.map { Vacancy(name: $0.name, host: $0.host) })
         let text = try JSONValue(encoding: contents).pretty
         do { try Files.write(Array((text + "\n").utf8), to: path) } catch {
-            throw ControlError(.failed, "\(path.shown) cannot be written: \(error.reason); nothing has changed")
+            throw Failure.unwritable(path: path, reason: error.reason)
         }
     }
 

@@ -1,4 +1,7 @@
 internal import Addressing
+package import ControlAPI
+internal import Formats
+package import Problems
 
 /// A fault, listed once however many machines it affects.
 package struct FleetFault: Hashable, Sendable {

@@ -2,6 +2,9 @@ internal import FoundationEssentials
 
 /// Lines of JSON, as both ends of the control socket read and write them.
 package enum JSONLine {
+    /// Enough for the longest answer on the control socket.
+    private static let maxValues = 4 << 20
+
     /// Encodes a value as one line of UTF-8 without a line break.
     package static func encode(_ value: some Encodable) throws -> [UInt8] {
         Array(try JSONValue(encoding: value).line.utf8)
@@ -9,7 +12,7 @@ package enum JSONLine {
 
     package static func decode<Value: Decodable>(_: Value.Type, from line: some Collection<UInt8>) throws -> Value {
         // Foundation only binds what has passed the limits.
-        _ = try JSONValue(parsing: line, maxValues: ControlProtocol.maxAnswerBytes / 16)
+        _ = try JSONValue(parsing: line, maxValues: maxValues)
         return try JSONDecoder().decode(Value.self, from: Data(line))
     }
 
@@ -229,4 +232,9 @@ extension KeyedDecodingContainer {
     ) throws -> ExplicitNull<Value> {
         try decodeIfPresent(type, forKey: key) ?? ExplicitNull(wrappedValue: nil)
     }
+}
+
+extension JSONValue {
+    package var string: String? { if case .string(let text) = self { text } else { nil } }
+    package var elements: [JSONValue] { if case .array(let elements) = self { elements } else { [] } }
 }

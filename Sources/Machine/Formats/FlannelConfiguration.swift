@@ -17,9 +17,6 @@ package struct FlannelConfiguration: Sendable {
     /// Keys that flannel does not know, or that ask for something that Felt cannot do.
     package private(set) var unsupported: [Note] = []
 
-    /// The file in the state directory in which an import leaves the settings that the database has no place for. It
-    /// has the format of --config.
-    package static let importedFile = "imported.json"
     /// Bytes that flannel subtracts from `MTU` for containers. Its other backends ignore the key.
     private static let overheads: [String: Int64] = ["vxlan": 50, "wireguard": 80]
 

@@ -1,4 +1,5 @@
 package import Addressing
+internal import Formats
 
 /// A name of a container, with its address. The keys are those of `leasectl names -o json`.
 package struct NameInfo: Codable, Hashable, Sendable {

@@ -1,4 +1,6 @@
 package import Addressing
+package import ControlAPI
+package import Problems
 
 /// The one function that finds a problem. feltd reports the problem, and doctor explains each piece of evidence.
 package struct Detector<Evidence>: ProblemDetector {

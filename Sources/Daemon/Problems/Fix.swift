@@ -1,4 +1,5 @@
 package import Addressing
+internal import Formats
 internal import Glibc
 
 /// The operator's remedy for a problem: a command, the machines on which it runs, and a note.
@@ -103,10 +104,6 @@ package struct Fix: Codable, Hashable, Sendable {
 }
 
 extension Fix.Peer {
-    package init(_ member: MemberInfo) {
-        self.init(node: member.node, host: member.sshAddress?.description, instance: member.instance)
-    }
-
     /// Peers choose their names, and not every interactive shell knows comments.
     fileprivate var harmlessName: String {
         String(node.map { $0.isASCII && ($0.isLetter || $0.isNumber || "-._ ".contains($0)) ? $0 : "_" })

@@ -1,6 +1,7 @@
 internal import Addressing
 package import Dataplane
 internal import Glibc
+internal import LeaseStore
 internal import POSIX
 
 /// The file `guests-seen` beside the database. It exists while the machine has guests, so it shows that `guests` has been
@@ -11,7 +12,7 @@ internal import POSIX
 package struct SeenGuestsFile {
     package let path: String
 
-    package init(besideDatabase database: String) { path = Files.parent(of: database) + "/guests-seen" }
+    package init(besideDatabase database: String) { path = StateDirectory(ofDatabase: database)[.seenGuests] }
 
     package var exists: Bool { Files.exists(path) }
 

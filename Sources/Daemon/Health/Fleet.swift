@@ -1,4 +1,7 @@
 internal import Addressing
+package import ControlAPI
+internal import Formats
+internal import Problems
 
 /// The cluster's machines as one node sees them: a row for each, and each fault once.
 package struct Fleet: Sendable {

@@ -1,3 +1,5 @@
+package import Problems
+
 /// The parameters of `fleet`.
 package struct FleetRequest: Codable, Hashable, Sendable {
     /// Asks only this node: "self", a name, a nodeID or its beginning.

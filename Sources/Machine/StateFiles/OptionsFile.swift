@@ -1,5 +1,6 @@
-internal import ControlAPI
 package import Dataplane
+internal import Formats
+internal import LeaseStore
 internal import POSIX
 
 /// The options that feltd last ran with, so that commands derive the same plan while it is stopped. feltd itself reads
@@ -7,7 +8,7 @@ internal import POSIX
 package struct OptionsFile {
     private let path: String
 
-    package init(besideDatabase database: String) { path = Files.parent(of: database) + "/dataplane.json" }
+    package init(besideDatabase database: String) { path = StateDirectory(ofDatabase: database)[.dataplaneOptions] }
 
     /// Returns the stored options, or nil if the file is missing or damaged.
     package func read() -> DataplaneOptions? {

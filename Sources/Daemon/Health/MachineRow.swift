@@ -1,4 +1,7 @@
 package import Addressing
+package import ControlAPI
+internal import Formats
+package import Problems
 
 /// Everything that is shown about one machine. `Fleet` makes the rows, and every view prints them.
 package struct MachineRow: Hashable, Sendable {
@@ -119,32 +122,4 @@ package struct MachineRow: Hashable, Sendable {
 
 extension Problem {
     fileprivate var explainsSilence: Bool { self == .down || self == .unanswered }
-}
-
-extension Liveness {
-    /// The state in plain words, for sentences. Tables and JSON keep the raw value.
-    package var words: String {
-        switch self {
-        case .alive: "running"
-        case .suspect: "slow to answer"
-        case .left: "stopped"
-        case .unknown: "not a member"
-        default: rawValue
-        }
-    }
-}
-
-extension LeaseClass {
-    /// The class in plain words, for sentences. Tables and JSON keep the raw value.
-    package var words: String {
-        switch self {
-        case .pinned: "reserved"
-        case .used: "in use"
-        case .confirmed: "no containers yet"
-        case .isolated: "not confirmed by a peer"
-        case .tentative: "being claimed"
-        case .flannel: "held by flannel"
-        default: rawValue
-        }
-    }
 }

@@ -1,6 +1,6 @@
-package import Addressing
-package import ControlAPI
+internal import Addressing
 internal import Glibc
+internal import LeaseStore
 internal import POSIX
 
 /// The network that `leasectl network` has made. A file beside the database names it, so that doctor can miss it.
@@ -22,13 +22,12 @@ package struct MadeNetwork: Codable, Equatable, Sendable {
         self.init(runtime: String(words[0]), name: String(words[1]))
     }
 
-    package static func path(beside database: String) -> String { Files.parent(of: database) + "/runtime-network" }
+    package static func path(beside database: String) -> String {
+        StateDirectory(ofDatabase: database)[.runtimeNetwork]
+    }
 
     /// The bridge of the Docker network with this name.
     package static func dockerBridge(of name: String) -> String { "\(name.prefix(14))0" }
-
-    /// The command that brings it up to date.
-    package var command: Wording { "\(.leasectl) network \(runtime) --name \(name.asShellWord)" }
 
     /// Whether `leasectl network` has chosen the options of this bridge of Docker's. --compose does that for all.
     package static func hasConfigured(_ bridge: String, beside database: String) -> Bool {
@@ -44,30 +43,4 @@ package struct MadeNetwork: Codable, Equatable, Sendable {
 
     package static func forget(beside database: String) { unlink(path(beside: database)) }
 
-    /// Whether the runtime answers that it has no such network.
-    package var isMissing: Bool {
-        let verb = runtime == "docker" || runtime == "podman" ? "inspect" : "show"
-        let command = [runtime == "lxd" ? "lxc" : runtime, "network", verb, name]
-        guard let run = try? ChildProcess.run(command, limit: .seconds(5)), run.end != .exited(status: 0) else {
-            return false
-        }
-        return ["not found", "no such network"].contains { run.output.lowercased().contains($0) }
-    }
-}
-
-extension NameFiles {
-    /// The runtimes whose watchers should run and do not.
-    /// - Parameters:
-    ///   - wanted: the network whose containers should have names, even if its watcher has never run.
-    ///   - root: a prefix of the path of systemd's files.
-    package func deadWatchers(of instance: Instance, wanted: MadeNetwork?, root: String = "") -> [String] {
-        Self.runtimes.filter { runtime in
-            if let file = try? Descriptor(opening: lock(of: runtime), flags: O_RDONLY | O_NONBLOCK) {
-                guard lockf(file.number, F_TEST, 0) == 0 else { return false }
-                if Files.exists("\(sources)/\(runtime)") { return true }
-            }
-            let unit = "\(root)/etc/systemd/system/\(instance.nameWatcherUnit(runtime)).service"
-            return wanted?.runtime == runtime && Files.target(ofLink: unit) != "/dev/null"
-        }
-    }
 }

@@ -142,13 +142,30 @@ let package = Package(
             name: "Documents",
             dependencies: ["Addressing", "LeaseLedger", "LeaseStore", "ControlAPI", "POSIX", "Formats"],
             path: "Sources/Tools/Documents"),
-        .target(name: "NameService", dependencies: ["Inspection"], path: "Sources/Tools/NameService"),
+        .target(name: "Terminal", dependencies: ["POSIX", "Formats"], path: "Sources/Tools/Terminal"),
+        .target(
+            name: "Runtimes",
+            dependencies: [
+                "POSIX", "Addressing", "Formats", "LeaseStore", "Netlink", "Dataplane", "StateFiles", "Problems",
+                "ControlAPI", "Inspection", "Diagnosis", "Documents", "Terminal",
+            ], path: "Sources/Tools/Runtimes"),
+        .target(
+            name: "Alerts",
+            dependencies: [
+                "POSIX", "Addressing", "Formats", "Problems", "ControlAPI", "Health", "Inspection", "Terminal",
+            ], path: "Sources/Tools/Alerts"),
+        .target(
+            name: "NameService",
+            dependencies: [
+                "Inspection", "POSIX", "Addressing", "Formats", "Netlink", "Dataplane", "StateFiles", "ControlAPI",
+                "Terminal",
+            ], path: "Sources/Tools/NameService"),
         .executableTarget(
             name: "leasectl",
             dependencies: [
                 "ControlAPI", "LeaseStore", "LeaseLedger", "Addressing", "Netlink", "Dataplane", "Inspection",
                 "Diagnosis", "Documents", "POSIX", "Formats", "Problems", "Health", "NameService", "StateFiles",
-                argumentParser,
+                "Terminal", "Runtimes", "Alerts", argumentParser,
             ], path: "Sources/Tools/leasectl"),
         .target(
             name: "WebView", dependencies: ["ControlAPI", "Addressing", "Formats", "Problems", "Health"],
@@ -245,7 +262,8 @@ let package = Package(
             name: "LeasectlTests",
             dependencies: [
                 "leasectl", "ControlAPI", "Documents", "Inspection", "LeaseStore", "LeaseLedger", "Addressing", "POSIX",
-                "TestSupport", "Formats", "Problems", "Health", "NameService", "StateFiles", argumentParser,
+                "TestSupport", "Formats", "Problems", "Health", "NameService", "StateFiles", "Terminal", "Runtimes",
+                "Alerts", argumentParser,
             ]),
         .testTarget(
             name: "IntegrationTests",

@@ -38,7 +38,7 @@ import Testing
                 report(members[0]), report(members[1], to: [fault(to: members[2], "lost")]),
                 report(members[2], problems: [.store], to: [fault(to: members[1], "lost at shop3", side: "here")]),
             ])
-        let lines = fleet.faults.map { "\($0.subject): \($0.message)" }
+        let lines = fleet.faultGroups.map { "\($0.subject): \($0.message)" }
         #expect(lines == ["shop2 and shop3: lost at shop3", "shop3: cannot write its store"])
         #expect(fleet.rows.map(\.health) == [.working, .broken, .broken])
         #expect(fleet.rows[2].problemWords == "has no path to shop2; cannot write its store")
@@ -48,7 +48,7 @@ import Testing
         let members = FakeCluster(size: 200).members.filter { $0.liveness == .alive }
         let closed = members[9]
         let reports = members.filter { $0 != closed }.map { report($0, to: [fault(to: closed, "lost")]) }
-        let faults = fleet(members, reports).faults
+        let faults = fleet(members, reports).faultGroups
         #expect(faults.count == 1)
         #expect(faults.first?.subject.hasPrefix("\(closed.node) and ") == true)
         #expect(faults.first?.nodeIDs.count == members.count)
@@ -60,22 +60,22 @@ import Testing
             report($0, to: [fault(to: members[2], "\($0.node) lacks it", side: "here")])
         }
         let own = report(members[2], to: members.prefix(2).map { fault(to: $0, "shop3 lacks it", side: "here") })
-        #expect(fleet(members, others + [own]).faults.map(\.message) == ["shop3 lacks it"])
+        #expect(fleet(members, others + [own]).faultGroups.map(\.message) == ["shop3 lacks it"])
     }
 
     @Test func `the missing paths of a machine that has cut itself off are no faults of their own`() {
         let members = cluster.members
         var reports = members.prefix(2).map { report($0, to: [fault(to: members[2], "lost")]) }
-        #expect(fleet(members, reports).faults.map(\.id) == [.noPath])
+        #expect(fleet(members, reports).faultGroups.map(\.problem) == [.noPath])
         reports.append(report(members[2], problems: [.unenforced]))
-        #expect(fleet(members, reports).faults.map(\.id) == [.unenforced])
+        #expect(fleet(members, reports).faultGroups.map(\.problem) == [.unenforced])
     }
 
     @Test func `a machine that was installed again is told from its previous self`() {
         var members = cluster.members
         members[1].node = members[2].node
         members[1].liveness = .unreachable
-        #expect(fleet(members, nil).faults.map(\.subject) == ["shop3 (\(members[1].nodeID.short))"])
+        #expect(fleet(members, nil).faultGroups.map(\.subject) == ["shop3 (\(members[1].nodeID.short))"])
     }
 
     @Test func `a machine without an answer is never shown as free of problems`() {

@@ -3,7 +3,9 @@ import Problems
 import TestSupport
 import Testing
 
+@testable import Alerts
 @testable import ControlAPI
+@testable import Health
 @testable import leasectl
 
 /// Which messages a series of surveys gives.
@@ -247,9 +249,9 @@ import Testing
     }
 
     @Test func `the end that paths share is not blamed for causes at their other ends`() {
-        let hub = MachineFault.Machine(unknown: "hub")
-        let changes = ["a", "b"].map(MachineFault.Machine.init(unknown:)).map { shop in
-            let fault = MachineFault(machines: [hub, shop], code: "no-path", text: "", culprit: shop.nodeID)
+        let hub = Fault.Machine(unknown: "hub")
+        let changes = ["a", "b"].map(Fault.Machine.init(unknown:)).map { shop in
+            let fault = Fault(machines: [hub, shop], code: "no-path", text: "", culprit: shop.nodeID)
             return AlertMessage.Change(event: .began, fault: fault, since: 0, until: nil)
         }
         let text = AlertText(from: "hub", open: changes).text(on: changes, isolation: .none)
@@ -477,6 +479,6 @@ import Testing
         cluster.fake.blocked = stride(from: 0, to: 60, by: 2).map { [$0, $0 + 1] }
         #expect(pass(3).count == 1)
         let words = AlertText(from: String(repeating: "<", count: 60), open: tracker.open)
-        #expect(AlertMessage(remindingOf: cluster.fleet.machineFaults, in: words).text.utf8.count < 2_000)
+        #expect(AlertMessage(remindingOf: cluster.fleet.faults.counted, in: words).text.utf8.count < 2_000)
     }
 }

@@ -1,6 +1,6 @@
-import NameService
 import Testing
 
+@testable import NameService
 @testable import leasectl
 
 @Suite struct NameRelayTests {

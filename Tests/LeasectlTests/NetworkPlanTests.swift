@@ -3,6 +3,7 @@ import Formats
 import StateFiles
 import Testing
 
+@testable import Runtimes
 @testable import leasectl
 
 /// What `leasectl network docker` plans for a machine with the subnet 10.244.7.0/24.

@@ -3,6 +3,7 @@ import Formats
 import TestSupport
 import Testing
 
+@testable import Terminal
 @testable import leasectl
 
 @Suite struct OutputTests {

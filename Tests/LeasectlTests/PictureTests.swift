@@ -6,6 +6,7 @@ import Testing
 
 @testable import ControlAPI
 @testable import Health
+@testable import Terminal
 @testable import leasectl
 
 /// `leasectl graph`, `top` and `bundle`, and shell completion.

@@ -1,6 +1,7 @@
 import Inspection
 import Testing
 
+@testable import Runtimes
 @testable import leasectl
 
 @Suite struct PodmanEventsTests {

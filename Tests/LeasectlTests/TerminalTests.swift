@@ -2,6 +2,7 @@ import TestNeeds
 import TestSupport
 import Testing
 
+@testable import Terminal
 @testable import leasectl
 
 /// Colour and progress are shown on a terminal that supports them, and nowhere else.

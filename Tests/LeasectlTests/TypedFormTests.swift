@@ -4,6 +4,7 @@ import ControlAPI
 import LeaseLedger
 import Testing
 
+@testable import Runtimes
 @testable import leasectl
 
 /// What people type who know other tools.

@@ -102,7 +102,7 @@ import Testing
     @Test func `many faults are folded away, and commands for other machines lack this one's instance`() throws {
         var cluster = Sample.cluster(size: 20)
         cluster.blocked = (0..<10).map { [2 * $0, 2 * $0 + 1] }
-        let faults = Sample.snapshot(of: cluster).fleet(reports: cluster.reports).faults
+        let faults = Sample.snapshot(of: cluster).fleet(reports: cluster.reports).faultGroups
         let html = FaultList.html(faults, on: "hq", instance: try Instance(parsing: "shop"))
         #expect(html.ranges(of: "sudo leasectl doctor").count == 10)
         #expect(!html.contains("--instance"))

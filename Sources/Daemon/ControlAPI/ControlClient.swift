@@ -86,6 +86,15 @@ package enum ControlClientError: Error, Hashable, Sendable, CustomStringConverti
 
     private var problems: [Problem] { if case .refused(let error) = self { error.codes?.all ?? [] } else { [] } }
 
+    /// Whether feltd does not run, has just stopped, or is not ready for requests.
+    package var isOutOfReach: Bool {
+        switch self {
+        case .unreachable, .closed: true
+        case .refused(let error): error.code == .unavailable
+        case .timedOut, .protocolViolation: false
+        }
+    }
+
     package var saysNotRunning: Bool {
         if case .unreachable(_, let code) = self { code == ENOENT || code == ECONNREFUSED } else { false }
     }

@@ -3,12 +3,12 @@ package import ControlAPI
 internal import Formats
 internal import Problems
 
-/// The cluster's machines as one node sees them: a row for each, and each fault once.
+/// The cluster's machines as one node sees them: a row for each, and their faults.
 package struct Fleet: Sendable {
     /// The machines with a subnet in the order of their subnets, then the others by name.
     package private(set) var rows: [MachineRow]
-    /// The missing paths first, then the machines' own problems.
-    package private(set) var faults: [FleetFault] = []
+    /// The faults of the rows as lines: the missing paths first, then the machines' own problems.
+    package private(set) var faultGroups: [FaultGroup] = []
     /// The listed machines whose records have expired or were forgotten, by name.
     package private(set) var forgotten: [AccessInfo.Machine] = []
     /// The machines that are banned, or that the admin has removed.
@@ -37,6 +37,8 @@ package struct Fleet: Sendable {
             rows[index].groups = machine?.groups
             rows[index].isAdmin = machine?.state == .admin
         }
+        let pathFaults = rows.map { [rows] in $0.pathFaults(among: rows) }
+        for index in rows.indices { rows[index].faults = pathFaults[index] }
         let missing = MissingPaths(among: rows)
         let conflicted = Self.conflicts(among: rows)
         let behind = Set((access?.version.flatMap { access?.machines(behind: $0) } ?? []).map(\.nodeID))
@@ -46,8 +48,9 @@ package struct Fleet: Sendable {
             if conflicted.contains(index) { problems.append(.init(.conflict)) }
             if behind.contains(row.nodeID), row.liveness.isLive == true { problems.append(.init(.oldRoster)) }
             rows[index].problems = problems
+            rows[index].faults = rows[index].ownFaults() + row.faults
         }
-        faults = missing.faults() + FleetFault.ownProblems(of: rows)
+        faultGroups = missing.groups() + FaultGroup.byProblem(of: rows)
         removed = Set(rows.filter { $0.liveness == .banned }.map(\.nodeID))
         removed.formUnion(listed.values.filter { $0.state == .removed }.map(\.nodeID))
         let known = Set(rows.map(\.nodeID))
@@ -59,9 +62,12 @@ package struct Fleet: Sendable {
     /// The machines that are expected to work. Departed and banned machines are not.
     package var members: [MachineRow] { rows.filter { $0.liveness != .banned && !$0.has(.departed) } }
 
-    /// The faults of one machine, without the other machines that have the same.
-    package func faults(of nodeID: NodeIdentifier) -> [FleetFault] {
-        MissingPaths(among: rows).faults(of: nodeID) + FleetFault.ownProblems(of: rows.filter { $0.nodeID == nodeID })
+    /// All faults. A path appears once for each end that misses it.
+    package var faults: [Fault] { rows.flatMap(\.faults) + forgotten.map(Fault.init(onlyListed:)) }
+
+    /// The lines for one machine, without the other machines that have the same problems.
+    package func faultGroups(of nodeID: NodeIdentifier) -> [FaultGroup] {
+        MissingPaths(among: rows).groups(of: nodeID) + FaultGroup.byProblem(of: rows.filter { $0.nodeID == nodeID })
     }
 
     /// The machines with a problem first, then by name.
@@ -87,20 +93,20 @@ package struct Fleet: Sendable {
 
     private static func problems(
         of row: MachineRow, status: StatusInfo?, withoutPathTo peers: [String]
-    ) -> [MachineRow.Fault] {
+    ) -> [MachineRow.Summary] {
         if row.isStored { return [] }
-        if row.member?.role == .departed { return [MachineRow.Fault(.departed)] }
+        if row.hasDeparted { return [MachineRow.Summary(.departed)] }
         if row.liveness == .unreachable {
             let words = row.lastSeenSeconds.map { "was last heard \(shortAge($0)) ago" }
-            return [MachineRow.Fault(.down, words)]
+            return [MachineRow.Summary(.down, words)]
         }
         var own = row.report?.ownProblems ?? (row.isSelf ? status?.ownProblems : nil) ?? []
         if row.report?.isOverdue == true { own.append(.unanswered) }
-        guard !peers.isEmpty, !Problem.noPath.follows(from: own) else { return own.map { MachineRow.Fault($0) } }
+        guard !peers.isEmpty, !Problem.noPath.follows(from: own) else { return own.map { MachineRow.Summary($0) } }
         let isComplete = row.report?.omittedPaths ?? 0 == 0
         let names = isComplete ? peers.listed(3) : "\(max(peers.count, row.report?.paths?[.missing] ?? 0)) machines"
-        return [MachineRow.Fault(.noPath, "has no path to \(names)")]
-            + own.filter { $0 != .noPath }.map { MachineRow.Fault($0) }
+        return [MachineRow.Summary(.noPath, "has no path to \(names)")]
+            + own.filter { $0 != .noPath }.map { MachineRow.Summary($0) }
     }
 
     /// The indices of the rows whose subnets overlap. Of two such blocks one contains the other, so one pass in the

@@ -24,8 +24,8 @@ package struct MachineRow: Hashable, Sendable {
         }
     }
 
-    /// A problem as this machine has it.
-    package struct Fault: Hashable, Sendable {
+    /// A problem in the words of a table's cell. One stands for all missing paths.
+    package struct Summary: Hashable, Sendable {
         package var id: Problem
         /// Completes a sentence that begins with the machine's name.
         package var words: String
@@ -57,7 +57,9 @@ package struct MachineRow: Hashable, Sendable {
     /// True if the machines were asked and this one has not answered, or has joined since.
     package var lacksReport = false
     /// The machine's problems. Without a report, only the problems that this node sees.
-    package var problems: [Fault] = []
+    package var problems: [Summary] = []
+    /// Its own faults, and then the paths that it misses.
+    package internal(set) var faults: [Fault] = []
 
     /// The name, and the beginning of the ID if the name is not enough.
     package var label: String { sharesName ? "\(node) (\(nodeID.short))" : node }
@@ -71,6 +73,8 @@ package struct MachineRow: Hashable, Sendable {
         return time
     }
     package var lastSeenSeconds: Double? { member?.lastSeenSeconds ?? lease?.lastSeenSeconds }
+
+    var hasDeparted: Bool { member?.role == .departed }
 
     package func has(_ problem: Problem) -> Bool { problems.contains { $0.id == problem } }
 

@@ -15,7 +15,7 @@ enum MapView {
         let nodes = fleet.rows.distinct
         let all = nodes.filter { !$0.isSelf }
         let peers = all.worst(maxNodes)
-        let named = labelled(peers, fleet.faults)
+        let named = labelled(peers, fleet.faultGroups)
         let layout = MapLayout(peers: peers)
         let centre = MapLayout.centre
         var svg = """
@@ -27,7 +27,8 @@ enum MapView {
             svg += circle(MapLayout.rim, "rim")
         }
         for (peer, place) in zip(peers, layout.places) { svg += link(peer, place) }
-        svg += missingPaths(fleet.faults, Dictionary(zip(peers.map(\.nodeID), layout.places)) { first, _ in first })
+        svg += missingPaths(
+            fleet.faultGroups, Dictionary(zip(peers.map(\.nodeID), layout.places)) { first, _ in first })
         for ring in layout.rings {
             svg += text(centre.x, centre.y - ring.radius + 3.5, mark(ring.milliseconds), "scale", "middle")
         }
@@ -53,7 +54,7 @@ enum MapView {
     }
 
     /// The IDs of the machines with a label. If too many have a problem, only the first one of each fault.
-    private static func labelled(_ peers: [MachineRow], _ faults: [FleetFault]) -> Set<NodeIdentifier> {
+    private static func labelled(_ peers: [MachineRow], _ faults: [FaultGroup]) -> Set<NodeIdentifier> {
         let choices = [peers.map(\.nodeID), peers.filter { !$0.problems.isEmpty }.map(\.nodeID)]
         let fitting = choices.first { $0.count <= maxNames }
         return Set(fitting ?? faults.prefix(maxNames).compactMap(\.nodeIDs.first))
@@ -70,8 +71,8 @@ enum MapView {
     }
 
     /// Draws the missing paths between peers as arcs, so that they do not run through this machine.
-    private static func missingPaths(_ faults: [FleetFault], _ places: [NodeIdentifier: MapLayout.Place]) -> String {
-        let pairs = faults.filter { $0.id == .noPath }.flatMap { fault -> [(MapLayout.Place, MapLayout.Place)] in
+    private static func missingPaths(_ faults: [FaultGroup], _ places: [NodeIdentifier: MapLayout.Place]) -> String {
+        let pairs = faults.filter { $0.problem == .noPath }.flatMap { fault -> [(MapLayout.Place, MapLayout.Place)] in
             guard let hub = fault.nodeIDs.first.flatMap({ places[$0] }) else { return [] }
             return fault.nodeIDs.dropFirst().compactMap { places[$0] }.map { (hub, $0) }
         }

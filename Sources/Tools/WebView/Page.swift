@@ -15,7 +15,7 @@ package enum Section: String, CaseIterable, Sendable {
         let fleet = snapshot.fleet(reports: reports.all)
         return [
             .summary: VerdictView.html(snapshot, fleet, reports),
-            .faults: FaultList.html(fleet.faults, on: snapshot.status?.node, instance: instance),
+            .faults: FaultList.html(fleet.faultGroups, on: snapshot.status?.node, instance: instance),
             .nodes: MachineTable.html(fleet),
             .access: AccessView.html(snapshot, instance: instance),
             .map: MapView.html(fleet),

@@ -24,7 +24,7 @@ enum VerdictView {
         // A new revision changes this section, upon which the script reads the names again.
         let revision = status.names.map { "<span hidden data-revision=\"\($0.revision)\"></span>" } ?? ""
         return verdict(
-            counts.first?.health ?? .unknown, headline(machines, fleet.faults, reports),
+            counts.first?.health ?? .unknown, headline(machines, fleet.faultGroups, reports),
             "<p class=\"counts\">\(parts.joined())</p>\(note(freshness(reports, machines).html))\(banner)\(revision)")
     }
 
@@ -32,7 +32,7 @@ enum VerdictView {
         "<div class=\"verdict \(health.rawValue)\"><h2>\(health.icon())<span>\(headline)</span></h2>\(details)</div>"
     }
 
-    private static func headline(_ machines: [MachineRow], _ faults: [FleetFault], _ reports: Reports) -> String {
+    private static func headline(_ machines: [MachineRow], _ faults: [FaultGroup], _ reports: Reports) -> String {
         let total = counted(machines.count, "machine")
         guard faults.isEmpty else {
             let affected = Set(faults.flatMap(\.nodeIDs)).count
@@ -71,7 +71,7 @@ enum FaultList {
     static let maxFaults = 100
 
     /// - Parameter machine: the name of felt-web's machine, for whose shell the fixes are written.
-    static func html(_ faults: [FleetFault], on machine: String?, instance: Instance) -> String {
+    static func html(_ faults: [FaultGroup], on machine: String?, instance: Instance) -> String {
         guard !faults.isEmpty else { return "" }
         let items = faults.prefix(maxFaults).map { item($0, machine, instance) }
         let open = "<ul class=\"faults\">\(items.prefix(maxOpen).joined())</ul>"
@@ -83,13 +83,13 @@ enum FaultList {
             """
     }
 
-    private static func item(_ fault: FleetFault, _ machine: String?, _ instance: Instance) -> String {
+    private static func item(_ fault: FaultGroup, _ machine: String?, _ instance: Instance) -> String {
         let subject = "<b>\(fault.subject.cut(300).html)</b>"
         let text =
-            fault.id == .noPath ? "No path between \(subject): " : subject + (fault.nodeIDs.count > 1 ? ": " : " ")
+            fault.problem == .noPath ? "No path between \(subject): " : subject + (fault.nodeIDs.count > 1 ? ": " : " ")
         // The reader may be any user.
         let shell = OperatorShell(instance: instance, usesSudo: true)
-        let fix = fault.cure.map { cure in
+        let fix = fault.fix.map { cure in
             let line = cure.text(for: shell)
             // A line that is only a comment has nothing to run here.
             let place = line.hasPrefix("#") ? nil : machine

@@ -9,6 +9,7 @@ internal import LeaseLedger
 internal import LeaseStore
 internal import Netlink
 internal import POSIX
+internal import Terminal
 
 struct BackupCommand: ParsableCommand {
     static let configuration = CommandConfiguration(

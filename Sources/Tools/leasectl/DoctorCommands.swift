@@ -12,7 +12,9 @@ internal import LeaseStore
 internal import Netlink
 internal import POSIX
 internal import Problems
+internal import Runtimes
 internal import StateFiles
+internal import Terminal
 
 struct Doctor: ParsableCommand {
     static let configuration = CommandConfiguration(
@@ -72,13 +74,15 @@ struct Doctor: ParsableCommand {
     func run() throws {
         let files = HostFiles(root: root)
         let collector = Collector(
-            database: options.database, shell: options.shell, files: files, suspect: try suspect(),
-            nameFiles: options.nameFiles, connect: options.connect)
+            database: options.database, shell: options.daemon.shell, files: files, suspect: try suspect(),
+            nameFiles: NameFiles(runDirectory: options.daemon.runDirectory), connect: options.connect)
         let progress = Progress()
         var facts = try collector.facts { progress.show($0) }
         progress.clear()
         var findings = Diagnosis.findings(of: facts)
-        facts.addWarnings(besides: findings) { try FleetStatus(options: options, node: nil).survey().fleet }
+        facts.addWarnings(besides: findings) {
+            try Progress.during("asking the machines") { try options.daemon.survey().fleet }
+        }
         if fix { findings = findings.map(\.withRemedyAsFix) }
         if fix, !dryRun { findings = findings.map { fixed($0, files) } }
         let isOK = findings.allSatisfy { $0.fixed == true }
@@ -103,7 +107,7 @@ struct Doctor: ParsableCommand {
         return finding
     }
 
-    private func command(_ words: String) -> String { Fix.run("\(.leasectl) \(words)").text(for: options.shell) }
+    private func command(_ words: String) -> String { Fix.run("\(.leasectl) \(words)").text(for: options.daemon.shell) }
 
     private func text(_ report: Report) -> String {
         var text = ""
@@ -209,7 +213,7 @@ struct Cleanup: ParsableCommand {
                 _ = try FirewallKeeper.clean(
                     network, ipv6Network: ownership.ipv6Network, of: options.instance, devices: devices)
                 BootRules(path: StateDirectory(ofDatabase: options.database)[.bootRules]).remove()
-                options.nameFiles.removeHosts()
+                NameFiles(runDirectory: options.daemon.runDirectory).removeHosts()
                 if forFlannel { try releaseClaim() }
                 return failures
             }

@@ -6,11 +6,9 @@ internal import Formats
 internal import Health
 internal import Inspection
 internal import Problems
+internal import Terminal
 
 extension GlobalOptions {
-    /// Where the operator pastes a fix.
-    var shell: OperatorShell { .ofCaller(instance: instance) }
-
     /// The rows of all machines, without asking them. A part that feltd does not give is left out.
     /// - Parameters:
     ///   - leases, members: those that the caller has read already.
@@ -19,12 +17,7 @@ extension GlobalOptions {
         if let stored {
             return Fleet(status: nil, leases: stored.leases, members: stored.members, access: stored.access)
         }
-        let client = try? connect()
-        let status = try? client?.call(ControlMethods.status)
-        return Fleet(
-            status: status, leases: leases ?? (try? client?.call(ControlMethods.list)) ?? [],
-            members: members ?? (try? client?.call(ControlMethods.members)) ?? [],
-            access: status?.access == nil ? nil : try? client?.call(ControlMethods.access))
+        return daemon.fleet(leases: leases, members: members)
     }
 }
 
@@ -84,31 +77,13 @@ struct FleetStatus {
 
     private static let maxFaults = 20
 
-    /// Asks the machines for their reports.
-    func survey() throws -> (fleet: Fleet, reports: [MachineReport], status: StatusInfo) {
-        var options = options
-        if options.givenTimeout == nil {
-            // On a slow link, the default leaves no time to repeat a lost question.
-            options.timeout += try options.connect().call(ControlMethods.members).answerDelay * 2 / .seconds(1)
-        }
-        let client = try options.connect()
-        // The rest of the time is for feltd's own answers.
-        let request = FleetRequest(
-            node: try node.map { try resolve($0, client) }, timeoutSeconds: options.timeout * 0.8)
-        let reports = try Progress.during("asking the machines") { try client.call(ControlMethods.fleet, request) }
-        let status = try client.call(ControlMethods.status)
-        let fleet = Fleet(
-            status: status, leases: try client.call(ControlMethods.list),
-            members: try client.call(ControlMethods.members),
-            access: status.access == nil ? nil : try client.call(ControlMethods.access), reports: reports)
-        return (fleet, reports, status)
-    }
-
     func run() throws {
-        let (fleet, reports, status) = try survey()
+        let (fleet, reports, status) = try Progress.during("asking the machines") {
+            try options.daemon.survey(of: node)
+        }
         let ignored = IgnoreList(rules, in: fleet)
         ignored.notes.forEach(Console.note)
-        let faults = fleet.machineFaults
+        let faults = fleet.faults.counted
         let byMachine = Dictionary(grouping: faults) { $0.nodeIDs[0] }
         let values = reports.map { ignored.annotated($0, faults: byMachine[$0.nodeID] ?? []) }
         try options.print(values, lines: values, names: reports.map(\.node)) {
@@ -119,15 +94,8 @@ struct FleetStatus {
         if counted.contains(where: { $0.fails || isStrict }) { throw ExitCode(Status.unhealthy) }
     }
 
-    /// The machine's own name, if the operator has given its name in the DNS.
-    private func resolve(_ name: String, _ client: ControlClient) throws -> String {
-        let names = Set(try client.call(ControlMethods.members).map(\.node))
-        let found = names.filter { $0.isMachine(called: name) }
-        return names.contains(name) || found.count > 1 ? name : found.first ?? name
-    }
-
     private func text(_ fleet: Fleet, _ status: StatusInfo, _ ignored: IgnoreList, isWide: Bool) -> String {
-        let all = rules.isEmpty ? [] : fleet.machineFaults
+        let all = rules.isEmpty ? [] : fleet.faults.counted
         let rows = fleet.rows.filter { $0.report != nil }.sorted { ($0.node, $0.nodeID) < ($1.node, $1.nodeID) }
         var columns: [MachineColumn] = [
             MachineColumn(.init("NODE", maxWidth: isWide ? nil : 35), \.label), .state, .release,
@@ -148,9 +116,9 @@ struct FleetStatus {
         var parts = [options.text(Table(rows, columns))]
         guard !options.noHeaders else { return parts[0] }
         if node != nil, let report = rows.first?.report {
-            parts += [paths(of: report), text(fleet.faults(of: report.nodeID), among: all, ignored)]
+            parts += [paths(of: report), text(fleet.faultGroups(of: report.nodeID), ignored)]
         } else {
-            parts.append(text(fleet.faults, among: all, ignored))
+            parts.append(text(fleet.faultGroups, ignored))
             let unheard = all.filter { $0.isOnlyListed && ignored.covers($0) }
             parts.append(unheard.map { "\($0.sentence.shown) (ignored)\n" }.joined())
         }
@@ -161,7 +129,7 @@ struct FleetStatus {
         return parts.filter { !$0.isEmpty }.joined(separator: "\n")
     }
 
-    private func problemWords(of row: MachineRow, among all: [MachineFault], _ ignored: IgnoreList) -> String {
+    private func problemWords(of row: MachineRow, among all: [Fault], _ ignored: IgnoreList) -> String {
         let own = all.filter { $0.machines.contains { $0.nodeID == row.nodeID } }
         if own.allSatisfy(ignored.covers) { return row.problemWords + ignored.mark(for: own) }
         var marked = row
@@ -184,11 +152,11 @@ struct FleetStatus {
         return options.text(table) + (omitted > 0 ? "… and \(omitted) more\n" : "")
     }
 
-    private func text(_ faults: [FleetFault], among all: [MachineFault], _ ignored: IgnoreList) -> String {
+    private func text(_ faults: [FaultGroup], _ ignored: IgnoreList) -> String {
         var lines: [String] = []
         for fault in faults.prefix(Self.maxFaults) {
-            lines.append("\(fault.subject): \(fault.message)" + ignored.mark(for: all.filter(fault.includes)))
-            if let fix = fault.cure { lines.append("  do: \(fix.text(for: options.shell))") }
+            lines.append("\(fault.subject): \(fault.message)" + ignored.mark(for: fault.faults))
+            if let fix = fault.fix { lines.append("  do: \(fix.text(for: options.daemon.shell))") }
         }
         if faults.count > Self.maxFaults { lines.append("… and \(faults.count - Self.maxFaults) more faults") }
         return lines.map { $0.shown + "\n" }.joined()

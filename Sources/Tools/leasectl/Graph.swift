@@ -5,6 +5,7 @@ internal import Formats
 internal import Glibc
 internal import Health
 internal import Inspection
+internal import Terminal
 
 struct GraphCommand: ParsableCommand {
     static let configuration = CommandConfiguration(

@@ -3,6 +3,7 @@ import ArgumentParser
 internal import ControlAPI
 internal import Formats
 internal import Glibc
+internal import Terminal
 
 /// Shows and rotates the cluster's keys while the cluster runs.
 struct Key: ParsableCommand {

@@ -3,6 +3,7 @@ import ArgumentParser
 internal import ControlAPI
 internal import Formats
 internal import Glibc
+internal import Terminal
 
 /// The options of every command that changes something.
 struct OperationOptions: ParsableArguments {

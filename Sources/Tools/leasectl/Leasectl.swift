@@ -7,6 +7,7 @@ internal import FoundationEssentials
 internal import Glibc
 internal import LeaseLedger
 internal import LeaseStore
+internal import Terminal
 
 /// Shows and operates the leases of a Felt cluster.
 ///
@@ -174,7 +175,7 @@ struct GlobalOptions: ParsableArguments {
     var noHeaders = false
 
     var timeout: Double {
-        get { givenTimeout ?? 5 }
+        get { daemon.timeout }
         set { givenTimeout = newValue }
     }
 
@@ -208,7 +209,11 @@ struct GlobalOptions: ParsableArguments {
         ProcessInfo.processInfo.environment[name].flatMap { $0.isEmpty ? nil : $0 }
     }
 
-    func connect() throws(ControlClientError) -> ControlClient { try ControlClient(path: socket, timeout: timeout) }
+    var daemon: LocalDaemon {
+        LocalDaemon(instance: instance, socket: socket, database: database, givenTimeout: givenTimeout)
+    }
+
+    func connect() throws(ControlClientError) -> ControlClient { try daemon.connect() }
 }
 
 extension GlobalOptions {

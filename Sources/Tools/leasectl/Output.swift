@@ -4,7 +4,7 @@ internal import Formats
 internal import Glibc
 internal import Health
 internal import POSIX
-internal import Synchronization
+internal import Terminal
 
 enum OutputFormat: String, ExpressibleByArgument, CaseIterable {
     case table, wide, json, jsonl, yaml, name
@@ -40,92 +40,6 @@ extension GlobalOptions {
     }
 
     func text(_ table: Table) -> String { table.text(headings: !noHeaders) }
-}
-
-/// Standard output and standard error.
-enum Console {
-    /// - Returns: 0, or errno.
-    static func write(_ bytes: [UInt8]) -> Int32 {
-        var rest = bytes[...]
-        while !rest.isEmpty {
-            let count = rest.withUnsafeBytes { Glibc.write(STDOUT_FILENO, $0.baseAddress, $0.count) }
-            if count < 0, errno == EINTR || errno == EAGAIN { continue }
-            guard count > 0 else { return errno }
-            rest = rest.dropFirst(count)
-        }
-        return 0
-    }
-
-    static func print(_ text: String) { print(Array(text.utf8)) }
-
-    /// Ends the program quietly if the reader has closed the pipe.
-    static func print(_ bytes: [UInt8]) {
-        let code = write(bytes)
-        guard code != 0 else { return }
-        if code != EPIPE { note("the output cannot be written: \(errorText(code))") }
-        complain(irreplaceable.withLock { $0 })
-        exit(code == EPIPE ? 0 : 1)
-    }
-
-    /// Output that no later command can show again. It goes to standard error if standard output cannot be written.
-    static let irreplaceable = Mutex("")
-
-    static func note(_ text: String) { complain("leasectl: \(text.shown)\n") }
-
-    private static let noted = Mutex<Set<String>>([])
-
-    static func noteOnce(_ text: String) { if noted.withLock({ $0.insert(text).inserted }) { note(text) } }
-
-    /// Writes to standard error without escaping.
-    static func complain(_ text: String) {
-        let bytes = Array(text.utf8)
-        _ = Glibc.write(STDERR_FILENO, bytes, bytes.count)
-    }
-
-    /// Whether the descriptor is a terminal that understands control sequences.
-    static func isTerminal(_ descriptor: Int32) -> Bool {
-        let isDumb = getenv("TERM").map { ["", "dumb"].contains(String(cString: $0)) } ?? true
-        return !isDumb && isatty(descriptor) == 1
-    }
-
-    static func size(of descriptor: Int32 = STDOUT_FILENO) -> (columns: Int, rows: Int) {
-        var size = winsize()
-        guard ioctl(descriptor, UInt(TIOCGWINSZ), &size) == 0, size.ws_col > 0, size.ws_row > 0 else {
-            return (80, 24)
-        }
-        return (min(Int(size.ws_col), 500), min(Int(size.ws_row), 500))
-    }
-}
-
-/// Shows on standard error what a command is waiting for: one line, only on a terminal, erased at the end.
-final class Progress {
-    private let isShown = Console.isTerminal(STDERR_FILENO)
-    private var isDirty = false
-
-    deinit { clear() }
-
-    static func during<Result, Failure: Error>(
-        _ text: String, _ body: () throws(Failure) -> Result
-    ) throws(Failure) -> Result {
-        let progress = Progress()
-        progress.show(text)
-        defer { progress.clear() }
-        return try body()
-    }
-
-    func show(_ text: String) {
-        guard isShown else { return }
-        isDirty = true
-        // A wrapped line could not be erased.
-        let room = max(Console.size(of: STDERR_FILENO).columns - 3, 1)
-        Console.complain("\r\u{1B}[K\(TextWidth.cut(text.shown, room)) …")
-    }
-
-    func clear() {
-        guard isDirty else { return }
-        isDirty = false
-        Console.complain("\r\u{1B}[K")
-    }
 }
 
 /// The meaning of a text, shown as its colour on a terminal. The words alone say the same.
@@ -264,39 +178,6 @@ struct Table {
         }
         let end = cell.firstRange(of: "  ")?.lowerBound ?? cell.endIndex
         return tone.applied(to: String(cell[..<end])) + cell[end...]
-    }
-}
-
-/// The number of columns that a text takes on a terminal.
-enum TextWidth {
-    static func of(_ text: String) -> Int { text.reduce(0) { $0 + columns($1) } }
-
-    /// Shortens a text to `width` columns. An ellipsis replaces its end.
-    static func cut(_ text: String, _ width: Int) -> String {
-        guard of(text) > width else { return text }
-        var result = ""
-        var used = 0
-        for character in text {
-            used += columns(character)
-            if used > width - 1 { break }
-            result.append(character)
-        }
-        return result + "…"
-    }
-
-    static func padded(_ text: String, _ width: Int) -> String {
-        text + String(repeating: " ", count: max(0, width - of(text)))
-    }
-
-    /// East Asian wide characters and pictures take two columns (Unicode UAX #11, the common ranges).
-    private static func columns(_ character: Character) -> Int {
-        guard let scalar = character.unicodeScalars.first else { return 0 }
-        return switch scalar.value {
-        case 0x1100...0x115F, 0x2E80...0x303E, 0x3041...0xA4CF, 0xAC00...0xD7A3, 0xF900...0xFAFF, 0xFE30...0xFE6F,
-            0xFF00...0xFF60, 0xFFE0...0xFFE6, 0x1F300...0x1F64F, 0x1F900...0x1F9FF, 0x20000...0x3FFFD:
-            2
-        default: 1
-        }
     }
 }
 

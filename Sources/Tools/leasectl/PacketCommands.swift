@@ -6,6 +6,7 @@ internal import Formats
 internal import Glibc
 internal import Inspection
 internal import Problems
+internal import Terminal
 
 extension GlobalOptions {
     /// Compares the kernel with what feltd or, while it is down, its database says.
@@ -79,7 +80,7 @@ struct Trace: ParsableCommand {
         var inspector = try options.inspector(for: target)
         if let owner, machine == nil { inspector.peersElsewhere = [owner.nodeID] }
         var trace = try inspector.trace(target)
-        for index in trace.steps.indices { trace.steps[index].wordFix(for: options.shell) }
+        for index in trace.steps.indices { trace.steps[index].wordFix(for: options.daemon.shell) }
         if let port = asked.port, let owner { trace.port = inspector.wanted.verdict(on: port, of: owner, at: target) }
         trace.guest = options.guest(at: target)
         if owner?.isSelf == true {
@@ -142,7 +143,7 @@ struct Trace: ParsableCommand {
         if let path = trace.path {
             facts.append(("Path", path.details, path.fault ? .bad : path.isProven ? .good : .doubtful))
             if let fix = path.cure, path.cause != .skipped {
-                facts.append(("", "do: \(fix.text(for: options.shell))", .plain))
+                facts.append(("", "do: \(fix.text(for: options.daemon.shell))", .plain))
             }
         }
         if let access = trace.access {

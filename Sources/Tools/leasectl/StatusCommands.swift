@@ -7,6 +7,7 @@ internal import Glibc
 internal import Health
 internal import Inspection
 internal import LeaseStore
+internal import Terminal
 
 extension GlobalOptions {
     /// Asks the daemon or, while it is down, its database.
@@ -249,8 +250,8 @@ struct ShowStatus: ParsableCommand {
         let fleet = rules.isEmpty ? absentMembers(status) : options.fleet(stored: nil)
         let ignored = IgnoreList(rules, in: fleet)
         ignored.notes.forEach(Console.note)
-        let verdict = StatusVerdict(status: status, fleet: fleet, ignored: ignored, shell: options.shell)
-        try options.print(ignored.annotated(status, faults: status.machineFaults), names: [status.node]) { isWide in
+        let verdict = StatusVerdict(status: status, fleet: fleet, ignored: ignored, shell: options.daemon.shell)
+        try options.print(ignored.annotated(status, faults: status.faults.counted), names: [status.node]) { isWide in
             verdict.text + "\n" + options.text(StatusDetails(status: status, isWide: isWide).table)
         }
         if verdict.fails { throw ExitCode(Status.unhealthy) }
@@ -421,5 +422,11 @@ struct Version: ParsableCommand {
         }
         let lines = ["leasectl \(releases.leasectl)", releases.feltd.map { "feltd \($0)" } ?? absence]
         try options.print(releases, names: lines) { _ in lines.joined(separator: "\n") + "\n" }
+    }
+}
+
+extension IgnoreRule {
+    static var help: ArgumentHelp {
+        ArgumentHelp("Ignore MACHINE, MACHINE:CODE or :CODE, such as shop3:down. Repeatable.", valueName: "what")
     }
 }

@@ -5,7 +5,7 @@ internal import Problems
 
 /// The head of `leasectl status`: whether this machine works, and what to do about each problem.
 struct StatusVerdict {
-    /// A problem as it is printed.
+    /// A fault as it is printed.
     private struct Entry {
         var text: String
         var fails: Bool
@@ -25,7 +25,7 @@ struct StatusVerdict {
     private static let maxPaths = 8
 
     /// Whether `status` exits with 5.
-    var fails: Bool { isBehind || status.machineFaults.contains { $0.fails && !ignored.covers($0) } }
+    var fails: Bool { isBehind || status.faults.counted.contains { $0.fails && !ignored.covers($0) } }
 
     /// Whether the kernel lacks a change, and no ignored problem accounts for that.
     private var isBehind: Bool {
@@ -35,9 +35,8 @@ struct StatusVerdict {
 
     private func isIgnored(_ problem: Problem) -> Bool { ignored.covers(problem.code, on: [status.nodeID]) }
 
-    private func isIgnored(_ path: PathSummary.Entry) -> Bool {
-        let isExplained = Problem.noPath.follows(from: status.ownProblems.filter(isIgnored))
-        return isExplained || ignored.covers(Problem.noPath.code, on: [status.nodeID, path.nodeID ?? status.nodeID])
+    private func isIgnored(_ fault: Fault) -> Bool {
+        ignored.covers(fault) || fault.isPath && Problem.noPath.follows(from: status.ownProblems.filter(isIgnored))
     }
 
     var text: String {
@@ -65,22 +64,17 @@ struct StatusVerdict {
     }
 
     private var ownEntries: [Entry] {
-        // Each missing path is an entry of its own.
-        status.ownProblems.filter { $0 != .noPath }.map {
-            Entry(text: "It \($0.text).", fails: $0.failsStatus, details: details(of: $0), fix: fix(of: $0))
+        status.faults.filter { $0.problem != .noPath }.map {
+            Entry(text: "It \($0.text).", fails: $0.fails, details: details(of: $0.problem), fix: $0.fix)
                 .ignored(if: isIgnored($0))
         }
     }
 
     private var pathEntries: [Entry] {
-        let faults = status.paths?.faults ?? []
-        // Another problem may explain the missing paths. Then its fix is the only one that helps.
-        let isExplained = Problem.noPath.follows(from: status.ownProblems)
-        var entries = faults.prefix(Self.maxPaths).map { fault in
-            Entry(
-                text: "No path to \(fault.node): \(fault.path.message ?? "the cause is unknown").", fails: true,
-                fix: isExplained ? nil : fault.path.cure ?? .doctor
-            ).ignored(if: isIgnored(fault))
+        let faults = status.faults.filter(\.isPath)
+        var entries = faults.prefix(Self.maxPaths).map {
+            let text = "No path to \($0.machines[1].node): \($0.cause ?? "the cause is unknown")."
+            return Entry(text: text, fails: $0.fails, fix: $0.fix).ignored(if: isIgnored($0))
         }
         if faults.count > Self.maxPaths {
             entries.append(
@@ -93,24 +87,9 @@ struct StatusVerdict {
     }
 
     private var absenceEntries: [Entry] {
-        fleet.faults.filter { $0.id == .down }.map { absence in
-            let mark = ignored.mark(for: fleet.machineFaults.filter(absence.includes))
-            return Entry(text: "\(absence.subject): \(absence.message).\(mark)", fails: false, fix: absence.cure)
-        }
-    }
-
-    /// doctor, where it finds a more exact fix than the catalogue's.
-    private func fix(of problem: Problem) -> Fix? {
-        switch problem {
-        case .refused: status.access?.cure ?? .doctor
-        // Its details name the cause.
-        case .overBudget, .unencrypted: nil
-        case .departed: problem.fix
-        case .containersDisconnected: status.disconnectedContainers?.fix
-        case .networkMTU: status.oversizedNetwork?.fix
-        case .networkMasquerade: status.unmasqueradedNetwork?.fix
-        case .otherNetworkDropped: status.droppedNetworks?.fix
-        default: problem.hasCheck ? .doctor : problem.fix
+        fleet.faultGroups.filter { $0.problem == .down }.map { absence in
+            let mark = ignored.mark(for: absence.faults)
+            return Entry(text: "\(absence.subject): \(absence.message).\(mark)", fails: false, fix: absence.fix)
         }
     }
 

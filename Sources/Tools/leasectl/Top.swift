@@ -8,6 +8,7 @@ internal import Glibc
 internal import Health
 internal import POSIX
 internal import Problems
+internal import Terminal
 
 struct Top: ParsableCommand {
     static let configuration = CommandConfiguration(

@@ -6,6 +6,7 @@ internal import Glibc
 internal import Inspection
 internal import LeaseLedger
 internal import Synchronization
+internal import Terminal
 
 struct AccessCommand: ParsableCommand {
     static let configuration = CommandConfiguration(

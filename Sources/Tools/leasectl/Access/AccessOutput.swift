@@ -2,6 +2,7 @@ internal import Addressing
 internal import ControlAPI
 internal import Formats
 internal import LeaseLedger
+internal import Terminal
 
 extension OperationOptions {
     /// Changes the roster and prints the effect. With --wait it returns when every live member enforces the change.

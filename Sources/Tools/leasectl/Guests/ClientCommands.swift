@@ -4,6 +4,7 @@ internal import ControlAPI
 internal import Formats
 internal import LeaseStore
 internal import Synchronization
+internal import Terminal
 
 struct ClientCommand: ParsableCommand {
     static let configuration = CommandConfiguration(

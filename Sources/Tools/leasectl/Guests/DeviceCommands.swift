@@ -3,6 +3,7 @@ import ArgumentParser
 internal import ControlAPI
 internal import Dataplane
 internal import LeaseLedger
+internal import Terminal
 
 struct DeviceCommand: ParsableCommand {
     static let configuration = CommandConfiguration(

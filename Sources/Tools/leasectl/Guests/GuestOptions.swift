@@ -3,7 +3,9 @@ import ArgumentParser
 internal import ControlAPI
 internal import Dataplane
 internal import Formats
+internal import Runtimes
 internal import StateFiles
+internal import Terminal
 
 /// The options of the commands that change this machine's devices and clients.
 struct GuestOptions: ParsableArguments {
@@ -38,7 +40,7 @@ struct GuestOptions: ParsableArguments {
     /// address. Otherwise nil.
     private func adviceOnNetwork() -> String? {
         guard let made = MadeNetwork(beside: options.database), let runtime = ContainerRuntime(rawValue: made.runtime),
-            var lease = try? LeaseVariables.read(options.subnetFile)
+            var lease = try? LeaseVariables.read(options.daemon.subnetFile)
         else { return nil }
         // feltd has yet to write the block into the file.
         lease.guests = lease.subnet.guestBlock

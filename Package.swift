@@ -117,17 +117,27 @@ let package = Package(
             ],
             path: "Sources/Daemon/Routing"),
         .target(
+            name: "Keys",
+            dependencies: ["POSIX", "Addressing", "LeaseLedger", "Formats", "LeaseStore", "Problems", crypto],
+            path: "Sources/Daemon/Keys"),
+        .target(
+            name: "Settings",
+            dependencies: [
+                "POSIX", "Addressing", "LeaseLedger", "Formats", "LeaseStore", "Dataplane", "ControlAPI", "Keys",
+                logging,
+            ], path: "Sources/Daemon/Settings"),
+        .target(
             name: "Agent",
             dependencies: [
                 "Addressing", "LeaseLedger", "Gossip", "Access", "Paths", "Names", "LeaseStore", "Dataplane", "Netlink",
                 "ControlAPI", "Inspection", "DataPath", "Routing", "POSIX", "CLinux", "Formats", "Problems", "Health",
-                "StateFiles", crypto, logging,
+                "StateFiles", "Keys", "Settings", crypto, logging,
             ], path: "Sources/Daemon/Agent"),
         .executableTarget(
             name: "feltd",
             dependencies: [
                 "Agent", "Addressing", "ControlAPI", "Inspection", "POSIX", "Formats", "Problems", "StateFiles",
-                "LeaseStore", "Health", argumentParser, logging,
+                "LeaseStore", "Health", "CLinux", "Keys", "Settings", argumentParser, logging,
             ],
             path: "Sources/Daemon/feltd"),
 
@@ -250,7 +260,7 @@ let package = Package(
             dependencies: [
                 "Agent", "Routing", "Gossip", "Access", "Paths", "LeaseLedger", "LeaseStore", "Dataplane", "Addressing",
                 "ControlAPI", "POSIX", "Simulation", "NetworkTestSupport", "Names", "DataPath", "Formats", "Problems",
-                "Inspection", "StateFiles", crypto, logging,
+                "Inspection", "StateFiles", "Keys", "Settings", "feltd", crypto, logging,
             ]),
         .testTarget(
             name: "DiagnosisTests",
@@ -269,7 +279,7 @@ let package = Package(
             name: "IntegrationTests",
             dependencies: [
                 "Addressing", "LeaseLedger", "LeaseStore", "Gossip", "Agent", "POSIX", "CLinux", "ControlAPI",
-                "TestSupport", "Formats", "Problems", "StateFiles",
+                "TestSupport", "Formats", "Problems", "StateFiles", "Keys", "Settings",
             ],
             path: "Integration",
             exclude: [

@@ -4,8 +4,10 @@ internal import ControlAPI
 internal import Dispatch
 internal import Formats
 internal import Gossip
+internal import Keys
 internal import LeaseLedger
 internal import Netlink
+internal import Settings
 
 /// The fuzz targets. A target traps if a property does not hold, or if the code under test traps.
 enum FuzzTarget: String, CaseIterable {

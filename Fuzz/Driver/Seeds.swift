@@ -2,6 +2,7 @@ internal import Addressing
 internal import Agent
 internal import Glibc
 internal import Gossip
+internal import Keys
 internal import LeaseLedger
 
 /// Valid inputs for the binary targets, from which the fuzzer starts.

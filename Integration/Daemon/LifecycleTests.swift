@@ -184,7 +184,9 @@ extension Integration {
             try await Task.sleep(for: .seconds(30))
             for (node, before) in zip(lab.nodes, before) {
                 let count = try node.wakeups(since: before)
-                #expect(count <= (node === lab.nodes[0] ? 29 : 45), "\(node.name) woke \(count) times in half a minute")
+                // libdispatch wakes up once a second to count its threads.
+                let limit = 31 + (node === lab.nodes[0] ? 29 : 45)
+                #expect(count <= limit, "\(node.name) woke \(count) times in half a minute")
             }
         }
 

@@ -1,6 +1,7 @@
 internal import Addressing
 internal import Agent
 internal import Glibc
+internal import Keys
 internal import TestNeeds
 import TestSupport
 import Testing

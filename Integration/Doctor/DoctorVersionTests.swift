@@ -1,5 +1,6 @@
 internal import Agent
 internal import Glibc
+internal import Keys
 import Testing
 
 extension Integration {

@@ -1,6 +1,7 @@
 internal import Addressing
 internal import Agent
 internal import Gossip
+internal import Keys
 internal import LeaseLedger
 internal import LeaseStore
 

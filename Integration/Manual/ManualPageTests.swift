@@ -1,5 +1,6 @@
 internal import Agent
 internal import Glibc
+internal import Settings
 internal import TestNeeds
 import Testing
 

@@ -1,5 +1,6 @@
 internal import Agent
 internal import ControlAPI
+internal import Settings
 import Testing
 
 extension Integration {

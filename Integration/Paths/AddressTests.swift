@@ -1,6 +1,7 @@
 import Addressing
 import Agent
 import Glibc
+import Keys
 import TestNeeds
 import Testing
 

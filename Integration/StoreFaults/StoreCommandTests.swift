@@ -56,7 +56,7 @@ extension Integration {
             try target.leasectl.must("import", document)
             let again = try target.leasectl.run("import", document)
             #expect(again.succeeded && again.output.contains("nothing to do"), "\(again)")
-            #expect(Set(try target.leasectl.list().map(\.subnet)).isSubset(of: subnets))
+            #expect(try target.leasectl.list().map(\.subnet) == subnets)
             let text = try readText(document)
             try writeText(String(text.map { $0 == "A" ? "B" : $0 }), to: "\(source.folder)/bad.json")
             let bad = try target.leasectl.run("import", "\(source.folder)/bad.json")

@@ -25,8 +25,8 @@ package struct GossipConfiguration: Sendable {
     /// The cluster time when the last instance stopped.
     package var time = ClusterTime.zero
     package var offer: SettingsOffer
-    /// Returns one line for each of the given settings that contradicts the operator's choice.
-    package var differences: @Sendable (NetworkSettings) -> [String]
+    /// Whether the given settings contradict the operator's choice.
+    package var contradicts: @Sendable (NetworkSettings) -> Bool
     /// Returns why this machine cannot use the settings. Nil if it can.
     package var objection: @Sendable (NetworkSettings, _ isCreating: Bool) -> String? = { _, _ in nil }
     /// Whether the kernel has WireGuard. Then a cluster that this node creates is encrypted, unless a backend is named.
@@ -54,7 +54,7 @@ package struct GossipConfiguration: Sendable {
     package init(
         identity: LeaseLedger.Identity, own: NodeRecord, reserved: UInt64, hint: IPv4Block? = nil,
         pinned: IPv4Block? = nil, offer: SettingsOffer,
-        differences: @escaping @Sendable (NetworkSettings) -> [String] = { _ in [] },
+        contradicts: @escaping @Sendable (NetworkSettings) -> Bool = { _ in false },
         verifyRecord: @escaping @Sendable (SignedRecord) -> Bool,
         verifyRevocation: @escaping @Sendable (SignedRevocation) -> Bool,
         tunnels: @escaping @Sendable (NetworkSettings) -> [BackendData], hasSeeds: Bool,
@@ -66,7 +66,7 @@ package struct GossipConfiguration: Sendable {
         self.hint = hint
         self.pinned = pinned
         self.offer = offer
-        self.differences = differences
+        self.contradicts = contradicts
         self.verifyRecord = verifyRecord
         self.verifyRevocation = verifyRevocation
         self.tunnels = tunnels

@@ -103,7 +103,7 @@ package enum GossipEffect: Sendable {
     /// The cluster uses these settings: store them.
     case settled(NetworkSettings)
     /// The cluster uses settings that contradict the operator's.
-    case contradicted([String])
+    case contradicted(NetworkSettings)
     /// This machine cannot use the settings, for the reason that `GossipConfiguration.objection` has given.
     case objected(String)
     case takeNewIdentity

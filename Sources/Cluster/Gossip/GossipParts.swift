@@ -946,8 +946,8 @@ struct GossipParts: ~Copyable, Sendable {
         case .foreign:
             effects.append(.event(.foreignSettings(source.endpoint)))
             return false
-        case .contradicts(let differences):
-            stop(with: .contradicted(differences))
+        case .contradicts(let settings):
+            stop(with: .contradicted(settings))
             return false
         case .objects(let reason):
             stop(with: .objected(reason))

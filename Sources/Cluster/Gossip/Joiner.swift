@@ -35,7 +35,7 @@ struct Joiner: Sendable {
         /// The other node belongs to another cluster.
         case foreign
         /// This node's operator asked for different settings.
-        case contradicts([String])
+        case contradicts(NetworkSettings)
         /// This machine cannot use the settings, for this reason.
         case objects(String)
     }
@@ -75,7 +75,7 @@ struct Joiner: Sendable {
     /// Whether a member of the token's cluster has answered.
     private var hasUsedToken = false
     private let timing: GossipTiming
-    private let differences: @Sendable (NetworkSettings) -> [String]
+    private let contradicts: @Sendable (NetworkSettings) -> Bool
     private let objection: @Sendable (NetworkSettings, _ isCreating: Bool) -> String?
     private let canEncrypt: Bool
     private(set) var offer: SettingsOffer
@@ -112,7 +112,7 @@ struct Joiner: Sendable {
         verifyRecord = configuration.verifyRecord
         hasSeeds = configuration.hasSeeds
         timing = configuration.timing
-        differences = configuration.differences
+        contradicts = configuration.contradicts
         objection = configuration.objection
         canEncrypt = configuration.canEncrypt
         founding = configuration.founding
@@ -325,8 +325,7 @@ struct Joiner: Sendable {
     }
 
     private func follow(_ theirs: SettingsOffer) -> Agreement {
-        let differences = differences(theirs.settings)
-        guard differences.isEmpty else { return .contradicts(differences) }
+        guard !contradicts(theirs.settings) else { return .contradicts(theirs.settings) }
         let settings = adoptingMode(of: theirs, in: theirs.settings)
         return objection(settings, !theirs.agreed).map(Agreement.objects) ?? .follow(settings)
     }

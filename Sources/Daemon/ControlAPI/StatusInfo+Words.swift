@@ -35,17 +35,6 @@ extension StatusInfo.Peers {
     }
 }
 
-extension StatusInfo.Note {
-    private static let fatalWords = "stops feltd at its next start: "
-
-    /// Returns a note that a setting, edited while feltd runs, will stop feltd at its next start.
-    package static func fatal(subject: String, problem: String) -> Self {
-        Self(subject: subject, message: fatalWords + problem)
-    }
-
-    package var isFatal: Bool { message.hasPrefix(Self.fatalWords) }
-}
-
 extension Fix.Peer {
     package init(_ member: MemberInfo) {
         self.init(node: member.node, host: member.sshAddress?.description, instance: member.instance)

@@ -70,8 +70,20 @@ package struct StatusInfo: Codable, Hashable, Sendable {
             package static let publicIP = Subject(rawValue: "--public-ip")
         }
 
+        package struct Kind: OpenName {
+            package let rawValue: String
+            package init(rawValue: String) { self.rawValue = rawValue }
+
+            /// A setting, edited while feltd runs, will stop feltd at its next start.
+            package static let fatal = Kind(rawValue: "fatal")
+        }
+
         package var subject: Subject
         package var message: String
+        /// Nil for an ordinary note.
+        package private(set) var kind: Kind?
+        /// The settings that are known to be at fault, by their keys.
+        package private(set) var settings: [String]?
         /// The package whose absence is the cause.
         package var missingPackage: String?
         /// The kernel module whose absence is the cause.
@@ -87,6 +99,16 @@ package struct StatusInfo: Codable, Hashable, Sendable {
         }
 
         package init(subject: String, message: String) { self.init(Subject(rawValue: subject), message: message) }
+
+        package static func fatal(subject: String, problem: String, settings: [String] = []) -> Note {
+            // 0.5.1's tools know such a note by these words.
+            var note = Note(subject: subject, message: "stops feltd at its next start: " + problem)
+            note.kind = .fatal
+            note.settings = settings.isEmpty ? nil : settings
+            return note
+        }
+
+        package var isFatal: Bool { kind == .fatal }
     }
 
     package struct Dataplane: Codable, Hashable, Sendable {

@@ -1,5 +1,6 @@
 internal import Agent
 internal import ArgumentParser
+internal import Settings
 
 /// Presents the table of settings to ArgumentParser, which makes help, completions and manual pages from it. It reads no
 /// values: `Setting.flags` does.

@@ -1,10 +1,12 @@
 internal import Agent
 import ArgumentParser
+internal import CLinux
 internal import Formats
 internal import FoundationEssentials
 internal import Glibc
 internal import Logging
 internal import POSIX
+internal import Settings
 
 /// The node agent: keeps this machine's subnet lease, and the routes to all other subnets.
 @main struct Feltd: AsyncParsableCommand {
@@ -27,7 +29,8 @@ internal import POSIX
     @OptionGroup var arguments: Arguments
 
     static func main() async {
-        DefaultExecutor.install()
+        // glibc would give each thread an arena, and each arena would keep the largest answer that it ever held.
+        clinux_share_heap()
         guard !CommandLine.arguments.isEmpty else {
             exit(withError: end(StartFailure("feltd cannot read its arguments: mount /proc"), .text))
         }
@@ -74,6 +77,7 @@ internal import POSIX
         do {
             try await Launcher(configuration: settings, log: Logger(label: "feltd")).run()
         } catch {
+            if error.kind == .contradiction { StartFailureFile(runDirectory: settings.runDirectory).write(error) }
             throw end(error, settings.logFormat)
         }
     }

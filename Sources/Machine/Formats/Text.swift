@@ -70,3 +70,9 @@ package func shortAge(_ seconds: Int) -> String {
 }
 
 package func shortAge(_ seconds: Double) -> String { shortAge(seconds > 0 ? Int(min(seconds, 1e9)) : 0) }
+
+/// A path for a one-line message. Quoted if it contains characters that would confuse the reader.
+package func shownPath(_ path: String) -> String {
+    let isPlain = path.utf8.allSatisfy { $0 > 0x20 && $0 != 0x7F && $0 != 0x22 && $0 != 0x5C }
+    return isPlain && !path.isEmpty ? path : quoted(path)
+}

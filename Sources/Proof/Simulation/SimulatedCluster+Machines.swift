@@ -71,7 +71,7 @@ extension SimulatedCluster {
             identity: identity, own: own, reserved: node.disk.reserved, hint: node.disk.own?.hint,
             offer: SettingsOffer(
                 settings: agreed ?? named ?? settings, agreed: agreed != nil, named: 1, namesBackend: named != nil),
-            differences: { $0 == named ?? $0 ? [] : ["settings differ"] },
+            contradicts: { $0 != named ?? $0 },
             verifyRecord: { _ in true }, verifyRevocation: { _ in true },
             tunnels: { $0.encryption == .required ? tunnels + [requirement] : tunnels },
             hasSeeds: hasSeeds, randomSeed: random.next())

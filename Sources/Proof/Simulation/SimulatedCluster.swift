@@ -189,7 +189,7 @@ package struct SimulatedCluster {
         case .peersChanged(let changed):
             for nodeID in changed { heard(of: nodeID, by: index) }
         case .settled(let settings): nodes[index].disk.settings = settings
-        case .contradicted(let differences): nodes[index].contradictions = differences
+        case .contradicted: nodes[index].contradictions = ["settings differ"]
         case .objected(let reason): nodes[index].contradictions = [reason]
         case .takeNewIdentity:
             nodes[index].wantsNewIdentity = true

@@ -6,6 +6,7 @@ import Simulation
 import Testing
 
 @testable import Agent
+@testable import Keys
 
 extension OperatedCluster {
     @discardableResult func apply(_ text: String, force: Bool = false, on admin: Int = 0) throws -> AccessResult {

@@ -5,6 +5,7 @@ import Simulation
 import Testing
 
 @testable import Agent
+@testable import Keys
 
 /// How `node ban` replaces the key of an open cluster.
 @Suite struct BanRotationTests {

@@ -3,6 +3,7 @@ import LeaseLedger
 import Testing
 
 @testable import Agent
+@testable import Keys
 
 @Suite struct KeyOperationsTests {
     private let first = ClusterKey()

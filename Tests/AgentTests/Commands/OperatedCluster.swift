@@ -11,6 +11,8 @@ import TestSeed
 import Testing
 
 @testable import Agent
+@testable import Keys
+@testable import Settings
 
 /// A simulated cluster on which operators' commands run, as they do on a daemon. Machines are known by their indexes.
 final class OperatedCluster {

@@ -15,6 +15,7 @@ import Testing
         number: UInt64
     ) throws {
         let year = try OperatorYear(seed: testSeed &+ number)
+        try year.removeReplaceAndRecover()
         for _ in 0..<40 { try year.step() }
         try year.letEveryMachineIn()
     }
@@ -66,6 +67,18 @@ private final class OperatorYear {
     private func name(_ index: Int) -> String { cluster.simulation.disk(of: index).own?.record.record.name ?? "" }
     private func word(_ index: Int) -> String { pick([name(index), cluster.id(index).short]) }
 
+    /// Runs each of these commands once where nothing stands against it. At random, all of them might be refused.
+    func removeReplaceAndRecover() throws {
+        try remove(3, force: true)
+        #expect(!members.contains(3), story)
+        try letIn(3)
+        try replace(2, force: true, bySpare: true)
+        #expect(!members.contains(2), story)
+        #expect(members.contains(4), story)
+        try recover(on: 1, replace: nil, local: false)
+        #expect(cluster.simulation.roster(of: 3)?.admin == cluster.id(1), story)
+    }
+
     func step() throws {
         let (member, force) = (pick(members), pick([true, false]))
         let other = pick(members.filter { $0 != admin })
@@ -83,7 +96,7 @@ private final class OperatorYear {
             let index = try cluster.join(pick(Self.names), with: cluster.invite(request, on: admin))
             history.append("\(index) joins as \(name(index))")
         case 4 where mayShrink: try remove(other, force: force)
-        case 5 where mayShrink: try replace(other, force: force)
+        case 5 where mayShrink: try replace(other, force: force, bySpare: running.count < 8 && pick([true, false]))
         case 6:
             if case let outside = running.filter({ !members.contains($0) }), !outside.isEmpty {
                 try letIn(pick(outside))
@@ -149,9 +162,8 @@ private final class OperatorYear {
     }
 
     /// The successor is a member or a machine that waits.
-    private func replace(_ index: Int, force: Bool) throws {
-        let usesSpare = running.count < 8 && pick([true, false])
-        let successor = usesSpare ? try cluster.join(name(index), with: nil) : pick(members.filter { $0 != index })
+    private func replace(_ index: Int, force: Bool, bySpare: Bool) throws {
+        let successor = bySpare ? try cluster.join(name(index), with: nil) : pick(members.filter { $0 != index })
         let (word, id) = (word(index), "\(cluster.id(successor))")
         try run("\(successor) replaces \(word), force: \(force)", force: force, switchingOff: index) {
             var request = MachineRequest(node: id, force: force, dryRun: $1)

@@ -7,6 +7,7 @@ import Simulation
 import Testing
 
 @testable import Agent
+@testable import Keys
 
 extension OperatedCluster {
     /// hq is the admin. The shops are in the group `shops`, which reaches hq's ports 22 and 5432.

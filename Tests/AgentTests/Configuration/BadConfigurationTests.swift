@@ -1,6 +1,8 @@
 import Testing
 
 @testable import Agent
+@testable import Keys
+@testable import Settings
 
 /// A value that must be refused, and what the error must name besides the input.
 struct BadValue: Sendable, CustomTestStringConvertible {

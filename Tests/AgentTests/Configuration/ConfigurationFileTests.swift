@@ -4,6 +4,7 @@ import Logging
 import Testing
 
 @testable import Agent
+@testable import Settings
 
 @Suite struct ConfigurationFileTests {
     let scratch: Scratch

@@ -1,6 +1,7 @@
 import Testing
 
 @testable import Agent
+@testable import Settings
 
 /// Parses a configuration from the given sources.
 func configure(

@@ -7,6 +7,9 @@ import POSIX
 import Testing
 
 @testable import Agent
+@testable import Keys
+@testable import Settings
+@testable import feltd
 
 @Suite struct FeltdConfigurationTests {
     @Test func `without any input the documented defaults apply`() throws {

@@ -3,6 +3,7 @@ import LeaseLedger
 import Testing
 
 @testable import Agent
+@testable import Settings
 
 @Suite struct NetConfFileTests {
     let scratch: Scratch

@@ -3,6 +3,7 @@ import LeaseLedger
 import Testing
 
 @testable import Agent
+@testable import Settings
 
 @Suite struct NetworkSettingsRequestTests {
     private func cluster() throws -> NetworkSettings {
@@ -42,7 +43,7 @@ import Testing
         request.vni = 1
         request.vxlanPort = 8472
         request.directRouting = false
-        let differences = request.differences(from: try cluster())
+        let differences = request.differences(from: try cluster()).map(\.text)
         #expect(differences.count == 8)
         #expect(differences.first == "--network is 10.244.0.0/16 here and 10.5.0.0/16 in the cluster")
         #expect(differences.contains("--backend is vxlan here and host-gw in the cluster"))

@@ -6,6 +6,8 @@ import TestSeed
 import Testing
 
 @testable import Agent
+@testable import Keys
+@testable import Settings
 
 /// Settings in the forms in which people type, paste and generate them.
 @Suite struct PastedInputTests {

@@ -5,6 +5,9 @@ import POSIX
 import Testing
 
 @testable import Agent
+@testable import Keys
+@testable import Settings
+@testable import feltd
 
 extension ServiceFiles {
     /// What the files contain, by name.

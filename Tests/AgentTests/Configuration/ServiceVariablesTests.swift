@@ -3,6 +3,7 @@ import POSIX
 import Testing
 
 @testable import Agent
+@testable import Settings
 
 @Suite struct ServiceVariablesTests {
     private func variables(_ text: String) throws -> ServiceVariables {

@@ -4,6 +4,9 @@ import POSIX
 import Testing
 
 @testable import Agent
+@testable import Keys
+@testable import Settings
+@testable import feltd
 
 /// How `feltd up` protects a cluster's keys.
 @Suite final class StoredKeysTests {

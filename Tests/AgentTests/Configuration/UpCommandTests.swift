@@ -3,6 +3,9 @@ import LeaseLedger
 import Testing
 
 @testable import Agent
+@testable import Keys
+@testable import Settings
+@testable import feltd
 
 /// The join command that `feltd up` prints after the cluster has contradicted a setting.
 @Suite struct UpCommandTests {
@@ -14,8 +17,10 @@ import Testing
         request.network = try IPv4Block(parsing: "10.99.0.0/16")
         request.vni = 7
         request.backend = .wireGuard
-        let failure = StartFailure.contradiction(request.differences(from: try NetworkSettingsRequest().resolved()))
-        let contradiction = try #require(StartFailure.contradiction(in: "\(failure)."))
+        let scratch = try Scratch()
+        let file = StartFailureFile(runDirectory: scratch.path)
+        file.write(.contradiction(request.differences(from: try NetworkSettingsRequest().resolved())))
+        let contradiction = try #require(file.read())
         #expect(contradiction.problem.hasSuffix("--vni is 7 here and 1 in the cluster"))
 
         let joins: [FeltdConfiguration.JoinTarget] = [.token(token), .host(try HostPort(parsing: "hq.example"))]
@@ -25,9 +30,8 @@ import Testing
         #expect(retry?.description == "echo \(token.text) | sudo feltd up \(words)")
     }
 
-    @Test func `there is no command for a setting from another source, or for another failure`() {
+    @Test func `there is no command for a setting from another source`() {
         #expect(UpCommand(flags: flags, unset: []).dropping([.network], stored: []) == nil)
-        #expect(StartFailure.contradiction(in: "\(StartFailure.otherCluster)") == nil)
     }
 
     @Test func `the token is shown only on request`() {

@@ -4,6 +4,8 @@ import Problems
 import Testing
 
 @testable import Agent
+@testable import Settings
+@testable import feltd
 
 /// What `feltd up` does, and what it takes back, in each situation.
 @Suite struct UpPlanTests {
@@ -93,7 +95,7 @@ import Testing
         }
     }
 
-    private static let contradiction = StartFailure.contradiction(["--backend"])
+    private static let contradiction = StartFailure.contradiction([.init(setting: .backend, text: "--backend")])
     private static let restarted = Outcome.succeeds(restarts: true)
 
     private static let firstJoins = [
@@ -130,9 +132,11 @@ import Testing
     ]
 
     private static let checks = [
-        Row("--iface eth9", ["iface"], [.working], .refuses(status: 1)) { $0.next.networkProblem = "eth9" },
+        Row("--iface eth9", ["iface"], [.working], .refuses(status: 1)) {
+            $0.next.networkProblem = StartFailure("eth9")
+        },
         Row("--iface eth9 while the address is away", ["iface"], [.withoutAddress], .refuses(status: 1)) {
-            $0.next.networkProblem = "eth9"
+            $0.next.networkProblem = StartFailure("eth9")
         },
         Row("another backend", [.backend], [.working], .refuses(status: 1)) { $0.next.objection = contradiction },
         Row("another backend in the variables", [], [.working], .refuses(status: 64)) {
@@ -141,13 +145,13 @@ import Testing
             $0.isEdited = true
         },
         Row("eth9 in an edited file", [], [.working], .refuses(status: 64)) {
-            $0.next.networkProblem = "eth9"
-            $0.stored!.networkProblem = "eth9"
+            $0.next.networkProblem = StartFailure("eth9")
+            $0.stored!.networkProblem = StartFailure("eth9")
             $0.isEdited = true
         },
         Row("--unset mends an edited file", ["iface"], [.warning, .working], restarted) {
             $0.unset = ["iface"]
-            $0.stored!.networkProblem = "eth9"
+            $0.stored!.networkProblem = StartFailure("eth9")
             $0.isEdited = true
         },
         Row("--unset mends an unreadable file", ["iface"], [.warning, .working], restarted) { $0.stored = nil },
@@ -182,8 +186,8 @@ import Testing
             $0.isEdited = true
         },
         Row("--metered while the modem is unplugged", ["metered"], [.withoutAddress, .notRunning], .keeps) {
-            $0.next.networkProblem = "wwan0"
-            $0.stored!.networkProblem = "wwan0"
+            $0.next.networkProblem = StartFailure("wwan0")
+            $0.stored!.networkProblem = StartFailure("wwan0")
         },
     ]
 
@@ -232,7 +236,7 @@ import Testing
             case .done: outcome = .succeeds(restarts: !plan.restartReasons.isEmpty)
             case .kept: outcome = .keeps
             case .abandoned: outcome = .abandons
-            case .takenBack: outcome = .takesBack
+            case .rolledBack: outcome = .takesBack
             case .broughtBack: outcome = .bringsBack
             }
         } catch {
@@ -274,7 +278,10 @@ import Testing
         case .interrupted: return UpSnapshot(.interrupted, "interrupted")
         case .working, .withoutPaths, .withoutAddress: break
         case .warning: status.settingWarnings = [.fatal(subject: "feltd.json", problem: "it is wrong")]
-        case .warningOfPort: status.settingWarnings = [.fatal(subject: "feltd.json", problem: "--bind: it is too low")]
+        case .warningOfPort:
+            status.settingWarnings = [
+                .fatal(subject: "feltd.json", problem: "--bind: it is too low", settings: ["bind"])
+            ]
         case .stillDeparted:
             status.state = .departed
             status.ready = false

@@ -3,6 +3,7 @@ import TestSeed
 import Testing
 
 @testable import Agent
+@testable import Keys
 
 @Suite struct DatagramSealerTests {
     private typealias Rejection = DatagramSealer.Rejection

@@ -2,6 +2,7 @@ import Addressing
 import Testing
 
 @testable import Agent
+@testable import Keys
 
 @Suite struct JoinTokenTests {
     private func token(seeds: Int) throws -> JoinToken {

@@ -3,6 +3,7 @@ import POSIX
 import Testing
 
 @testable import Agent
+@testable import Keys
 
 @Suite struct KeyFileTests {
     let scratch: Scratch

@@ -3,6 +3,7 @@ import LeaseLedger
 import Testing
 
 @testable import Agent
+@testable import Keys
 
 /// How key rings spread, on virtual time and without a network or a disk.
 @Suite struct KeyKeeperTests {

@@ -3,6 +3,7 @@ import LeaseStore
 import Testing
 
 @testable import Agent
+@testable import Keys
 
 @Suite struct KeyRingSealingTests {
     @Test func `keys sealed to a node can be read by that node only, for this cluster only, and unaltered`() throws {

@@ -1,4 +1,5 @@
 @testable import Agent
+@testable import Keys
 
 /// Finds every ring that a node can hold after a few steps, and checks all pairs and triples of them. A step is an
 /// operation on a ring, or a merge of two rings. So the search covers rings that are exchanged at any time and in any

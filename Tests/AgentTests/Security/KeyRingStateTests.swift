@@ -3,6 +3,7 @@ import TestSeed
 import Testing
 
 @testable import Agent
+@testable import Keys
 
 @Suite struct KeyRingStateTests {
     private static func ring(_ keys: ClusterKey...) throws -> KeyRingState {

@@ -2,6 +2,7 @@ import ControlAPI
 import Testing
 
 @testable import Agent
+@testable import Keys
 
 @Suite struct KeyRotationCheckTests {
     /// n1 seals with the new key. n2 has it, n3 does not.

@@ -4,6 +4,7 @@ import Synchronization
 import Testing
 
 @testable import Agent
+@testable import Settings
 
 @Suite struct LineLogHandlerTests {
     /// A logger that writes to the test and takes its time from it.

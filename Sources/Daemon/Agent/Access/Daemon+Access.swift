@@ -3,11 +3,13 @@ internal import Addressing
 internal import ControlAPI
 internal import Gossip
 internal import Inspection
+internal import Keys
 internal import LeaseLedger
 internal import LeaseStore
 internal import Logging
 internal import POSIX
 internal import Routing
+internal import Settings
 
 /// Carries out the effects of the `AccessKeeper`.
 extension Daemon {

@@ -2,6 +2,7 @@ internal import Access
 internal import Crypto
 internal import FoundationEssentials
 internal import Gossip
+internal import Keys
 internal import LeaseLedger
 internal import LeaseStore
 

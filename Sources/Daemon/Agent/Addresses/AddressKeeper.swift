@@ -3,6 +3,7 @@ internal import Dataplane
 internal import Gossip
 internal import LeaseLedger
 internal import Paths
+internal import Settings
 
 /// Owns this machine's addresses. It keeps gossip, the node's record and the multicast groups equal to them, and has
 /// `Discovery` search the LANs that they lie in. Pure.

@@ -1,9 +1,11 @@
 internal import Addressing
 internal import Dataplane
 internal import Gossip
+internal import Keys
 internal import LeaseLedger
 internal import Netlink
 internal import Paths
+internal import Settings
 
 /// The machine's addresses, grouped by what the node uses them for.
 struct OwnAddresses: Equatable, Sendable {
@@ -74,9 +76,6 @@ struct OwnAddresses: Equatable, Sendable {
 }
 
 extension FeltdConfiguration {
-    /// The only address on which gossip listens. Nil if it listens on all.
-    var boundAddress: AnyIPAddress? { bindAddress?.isUnspecified == true ? nil : bindAddress }
-
     /// :: stands for both families. An insecure cluster relies on NAT or a firewall, which IPv6 might bypass.
     func listeningAddress(over underlay: Underlay) -> AnyIPAddress {
         let usesIPv6 = underlay.address.family == .v6 || (bindAddress.map { $0.family == .v6 } ?? !insecure)
@@ -85,10 +84,6 @@ extension FeltdConfiguration {
 
     /// Whether the node searches its LANs for missing peers. Multicast does not reach a socket with an address.
     var searchesLANs: Bool { allowsMulticast && !insecure && boundAddress == nil }
-
-    package var token: JoinToken? {
-        joins.lazy.compactMap { if case .token(let token) = $0 { token } else { nil } }.first
-    }
 }
 
 extension ClusterView {

@@ -1,5 +1,6 @@
 internal import Addressing
 internal import ControlAPI
+internal import Keys
 internal import LeaseLedger
 
 /// The lines of a file for `access apply`. The parser checks their form, and knows no machine.

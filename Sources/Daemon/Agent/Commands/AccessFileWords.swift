@@ -3,6 +3,7 @@ internal import Addressing
 internal import ControlAPI
 internal import Formats
 internal import Gossip
+internal import Keys
 internal import LeaseLedger
 
 /// Resolves the names in an access file to machines, groups and containers. Nobody watches a file being applied, so an

@@ -4,6 +4,7 @@ internal import ControlAPI
 internal import Dataplane
 internal import Formats
 internal import Gossip
+internal import Keys
 internal import LeaseLedger
 
 /// Operator commands for the roster. Each is one version and one write, so an interrupted command has happened as a

@@ -2,6 +2,7 @@ internal import ControlAPI
 internal import Crypto
 internal import Formats
 internal import Gossip
+internal import Keys
 internal import LeaseLedger
 
 /// Replaces an open cluster's key after a ban, because the banned machine could join again under a new identity.

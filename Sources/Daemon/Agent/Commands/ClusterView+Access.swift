@@ -3,8 +3,10 @@ internal import Addressing
 internal import ControlAPI
 internal import Gossip
 internal import Inspection
+internal import Keys
 internal import LeaseLedger
 internal import Problems
+internal import Settings
 
 /// The roster in the words of the control socket.
 extension ClusterView {

@@ -6,6 +6,7 @@ internal import Gossip
 internal import Inspection
 internal import LeaseLedger
 internal import Names
+internal import Settings
 
 /// Rules whose receiver is a container, such as `db.hq`.
 extension ClusterView {

@@ -8,6 +8,7 @@ internal import LeaseStore
 internal import Names
 internal import Netlink
 internal import Routing
+internal import Settings
 
 extension ClusterView {
     /// - Parameter peers: those of the clients' device, as the kernel knows them.

@@ -3,6 +3,7 @@ internal import Addressing
 internal import ControlAPI
 internal import Formats
 internal import Gossip
+internal import Keys
 internal import LeaseLedger
 internal import Paths
 

@@ -4,6 +4,7 @@ internal import ControlAPI
 internal import Dataplane
 internal import Gossip
 internal import Inspection
+internal import Keys
 internal import LeaseLedger
 internal import LeaseStore
 internal import Logging
@@ -11,6 +12,7 @@ internal import Names
 internal import Netlink
 internal import Paths
 internal import Routing
+internal import Settings
 
 /// A snapshot of a node's state: copies of the daemon's state machines. It answers questions without the daemon, in the
 /// words of the control socket.

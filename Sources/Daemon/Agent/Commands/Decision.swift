@@ -2,6 +2,7 @@ internal import Access
 internal import Addressing
 internal import Dataplane
 internal import Gossip
+internal import Keys
 internal import LeaseLedger
 
 /// The effects and the reply of an operator's command. The `…Operations` derive a decision from a `ClusterView` and a

@@ -3,6 +3,7 @@ internal import ControlAPI
 internal import Formats
 internal import Gossip
 internal import Inspection
+internal import Keys
 internal import LeaseLedger
 internal import LeaseStore
 

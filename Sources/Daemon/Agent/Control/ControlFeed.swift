@@ -4,11 +4,13 @@ internal import DataPath
 internal import Dataplane
 internal import Gossip
 internal import Inspection
+internal import Keys
 internal import LeaseLedger
 internal import Logging
 internal import Netlink
 internal import Problems
 internal import Routing
+internal import Settings
 internal import Synchronization
 
 /// Answers clients' requests to a daemon. A `ClusterView` knows most answers; for the others this type also asks the

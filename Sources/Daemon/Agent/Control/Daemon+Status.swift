@@ -4,10 +4,12 @@ internal import Dataplane
 internal import Gossip
 internal import Health
 internal import Inspection
+internal import Keys
 internal import LeaseLedger
 internal import POSIX
 internal import Problems
 internal import Routing
+internal import Settings
 internal import StateFiles
 
 /// Adds the machine's problems to the status.

@@ -7,6 +7,7 @@ internal import LeaseLedger
 internal import Logging
 internal import Netlink
 internal import Routing
+internal import Settings
 
 /// Carries out the effects of the `Reconciler`.
 extension Daemon {

@@ -4,6 +4,7 @@ internal import Inspection
 internal import LeaseLedger
 internal import Netlink
 internal import Routing
+internal import Settings
 
 /// Reads and changes the kernel's state on its own thread: netlink blocks for milliseconds if there are thousands of
 /// entries.

@@ -5,6 +5,7 @@ internal import Inspection
 internal import LeaseStore
 internal import Logging
 internal import Netlink
+internal import Settings
 internal import StateFiles
 internal import Synchronization
 

@@ -7,6 +7,7 @@ internal import LeaseLedger
 internal import Logging
 internal import Names
 internal import POSIX
+internal import Settings
 internal import StateFiles
 internal import Synchronization
 

@@ -13,6 +13,7 @@ internal import Netlink
 internal import POSIX
 internal import Paths
 internal import Routing
+internal import Settings
 
 /// Carries out the effects of `Routing`.
 extension Daemon {

@@ -5,11 +5,13 @@ internal import Dataplane
 internal import Gossip
 internal import Health
 internal import Inspection
+internal import Keys
 internal import LeaseLedger
 internal import LeaseStore
 internal import Logging
 internal import Paths
 internal import Routing
+internal import Settings
 
 /// The daemon's actor. It owns all state and runs on the thread that receives datagrams. Disk and netlink work runs on
 /// other threads, and the results come back as inputs. When idle, the actor sleeps until the next deadline.
@@ -297,8 +299,8 @@ extension Daemon {
             settled(settings)
             showKeys()
             feedAddresses(.publish)
-        case .contradicted(let differences):
-            finish(.failed(StartFailure.contradiction(differences)))
+        case .contradicted(let settings):
+            finish(.failed(.contradiction(context.configuration.request.differences(from: settings))))
         case .objected(let reason): finish(.failed(StartFailure(reason, status: StartFailure.usage)))
         case .takeNewIdentity:
             log.error(

@@ -1,10 +1,12 @@
 internal import Addressing
 internal import ControlAPI
 internal import Dataplane
+internal import Keys
 internal import LeaseLedger
 internal import LeaseStore
 internal import Logging
 internal import Routing
+internal import Settings
 internal import StateFiles
 
 /// The daemon's configuration and workers, created once by `Launcher`.
@@ -179,20 +181,5 @@ extension FeltdConfiguration {
 
     var choosesInterface: Bool {
         !interfaces.isEmpty || !interfaceExpressions.isEmpty || canReach != nil || publicIP != nil
-    }
-
-    var dataplaneOptions: DataplaneOptions {
-        var options = DataplaneOptions()
-        options.device = device
-        options.mtu = mtu
-        options.blackhole = blackhole
-        options.learning = learning
-        options.gbp = gbp
-        options.udpChecksum = udpChecksum
-        if requiresEncryption || request.backend == .wireGuard { options.requiresEncryption = requiresEncryption }
-        if request.backend != nil, !request.isAutomatic { options.namesBackend = true }
-        if request.isAutomatic { options.trustsLAN = true }
-        if !usesPlainRoutes { options.declinesPlainRoutes = true }
-        return options
     }
 }

@@ -3,8 +3,10 @@ internal import Addressing
 internal import ControlAPI
 internal import Formats
 internal import Gossip
+internal import Keys
 internal import LeaseLedger
 internal import Logging
+internal import Settings
 
 /// Carries out the effects of the `KeyKeeper`.
 extension Daemon {

@@ -1,6 +1,7 @@
 internal import Addressing
 internal import Crypto
 internal import FoundationEssentials
+package import Keys
 internal import LeaseLedger
 
 /// Seals outgoing datagrams and opens incoming ones (ChaCha20-Poly1305, RFC 8439).

@@ -1,4 +1,5 @@
 internal import Addressing
+internal import Keys
 internal import LeaseLedger
 
 /// Keeps the cluster's keys the same on all nodes.

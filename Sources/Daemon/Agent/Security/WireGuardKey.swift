@@ -1,5 +1,6 @@
 internal import Crypto
 internal import FoundationEssentials
+internal import Keys
 package import LeaseStore
 
 /// A node's WireGuard key pair, derived from its identity and the machine's boot ID.
@@ -26,15 +27,5 @@ package struct WireGuardKey: Sendable {
         clamped[31] = clamped[31] & 127 | 64
         privateKey = clamped
         publicKey = Array(key.publicKey.rawRepresentation)
-    }
-}
-
-extension NodeIdentity {
-    /// An X25519 key derived from the identity (HKDF, RFC 5869), one for each purpose.
-    func agreementKey(for purpose: String, salt: String = "") -> Curve25519.KeyAgreement.PrivateKey? {
-        let derived = HKDF<SHA256>.deriveKey(
-            inputKeyMaterial: SymmetricKey(data: privateKeyBytes), salt: Data(salt.utf8), info: Data(purpose.utf8),
-            outputByteCount: 32)
-        return try? Curve25519.KeyAgreement.PrivateKey(rawRepresentation: derived.withUnsafeBytes { Data($0) })
     }
 }

@@ -3,6 +3,7 @@ internal import Dataplane
 internal import LeaseLedger
 internal import LeaseStore
 internal import POSIX
+internal import Settings
 
 /// Decides what a machine's flags, kernel and address mean for its traffic in a cluster with given settings.
 ///

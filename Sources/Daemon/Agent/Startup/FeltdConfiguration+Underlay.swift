@@ -1,6 +1,8 @@
 internal import Addressing
 internal import Dataplane
+internal import Keys
 internal import LeaseLedger
+internal import Settings
 
 /// The settings' requirements for the machine's network.
 extension FeltdConfiguration {

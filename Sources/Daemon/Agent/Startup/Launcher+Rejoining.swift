@@ -1,8 +1,10 @@
 internal import Addressing
+internal import Keys
 internal import LeaseLedger
 internal import LeaseStore
 internal import Logging
 internal import POSIX
+internal import Settings
 
 /// Lets a machine follow a token into another cluster, if it loses nothing by that.
 extension Launcher {
@@ -11,7 +13,8 @@ extension Launcher {
         guard let token = configuration.token else { return }
         let reader = LeaseStoreReader(stateDirectory: configuration.stateDirectory)
         guard reader.daemonPresence == .down, let state = try? reader.readAll() else { return }
-        let keys = try KeyRingFile.read(in: configuration.stateDirectory)
+        let keys: KeyRingFile?
+        do { keys = try KeyRingFile.read(in: configuration.stateDirectory) } catch { throw StartFailure(error) }
         guard let known = keys?.clusterID ?? state.clusterID, known != token.clusterID else { return }
         guard ClusterTies(state, keys: keys).mayChangeCluster else { return }
         do {

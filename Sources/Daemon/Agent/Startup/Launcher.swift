@@ -3,11 +3,13 @@ internal import ControlAPI
 internal import Dataplane
 internal import Glibc
 internal import Gossip
+internal import Keys
 internal import LeaseLedger
 internal import LeaseStore
 package import Logging
 internal import Netlink
 internal import POSIX
+package import Settings
 
 /// Creates a daemon from its configuration and runs it.
 package struct Launcher: Sendable {
@@ -345,49 +347,5 @@ extension Launcher {
 extension IdentityError.Kind {
     fileprivate var retirement: IdentityFile.Retirement {
         if case .exposed = self { .exposed } else { .damaged }
-    }
-}
-
-/// Why feltd did not start or could not continue: one line for the operator, and the exit status.
-package struct StartFailure: Error, Hashable, Sendable, CustomStringConvertible {
-    package let description: String
-    package let status: Int32
-
-    /// EX_USAGE of sysexits.h: the configuration is wrong.
-    package static let usage: Int32 = 64
-
-    package init(_ description: String, status: Int32 = 1) {
-        self.description = description
-        self.status = status
-    }
-
-    /// Logs the failure as an event, for programs that read the log.
-    package func log(to log: Logger) {
-        if status == Self.usage {
-            log.error(description, id: "configuration-refused")
-        } else {
-            log.error(description, id: "start-failed")
-        }
-    }
-
-    static let otherCluster = StartFailure(
-        "the token in --join belongs to another cluster than this machine; to change clusters, run "
-            + "`leasectl leave` here and join again: the node gets a new subnet", status: usage)
-
-    private static let contradictionStart = "the cluster's network settings contradict this node's: "
-    private static let contradictionAdvice =
-        "; leave these out to take the cluster's (`feltd up --unset NAME` removes a stored one)"
-
-    static func contradiction(_ differences: [String]) -> StartFailure {
-        StartFailure(contradictionStart + differences.joined(separator: "; ") + contradictionAdvice, status: usage)
-    }
-
-    /// Reads a `contradiction` from the line that feltd has logged. Nil for any other failure.
-    /// - Returns: the line without its advice, and the settings that it names.
-    package static func contradiction(in line: String) -> (problem: String, settings: [Setting])? {
-        guard line.contains(contradictionStart), let advice = line.firstRange(of: contradictionAdvice) else {
-            return nil
-        }
-        return (String(line[..<advice.lowerBound]), Setting.allCases.filter { line.contains("\($0.flag) is ") })
     }
 }

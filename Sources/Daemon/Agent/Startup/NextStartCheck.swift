@@ -3,6 +3,7 @@ internal import Formats
 internal import Glibc
 internal import LeaseLedger
 internal import POSIX
+internal import Settings
 
 /// Finds what is wrong in the service's files while feltd runs. An edit would otherwise show only at the next start,
 /// perhaps after a power cut.
@@ -48,12 +49,14 @@ struct NextStartCheck: Sendable {
         func check(_ configuration: FeltdConfiguration) -> Preflight {
             Preflight(configuration, in: clusterID, with: settings, port: running.bindPort, ties: ties)
         }
-        do {
+        do throws(ConfigurationError) {
             let next = check(try files.nextStart([.stateDir: [running.stateDirectory]]))
             let networkProblem = check(running).networkProblem == next.networkProblem ? nil : next.networkProblem
-            return (next.objection?.description ?? networkProblem).map { .fatal(subject: path, problem: $0) }
+            return (next.objection ?? networkProblem).map {
+                .fatal(subject: path, problem: "\($0)", settings: $0.settings.map(\.rawValue))
+            }
         } catch {
-            return .fatal(subject: path, problem: "\(error)")
+            return .fatal(subject: path, problem: "\(error)", settings: error.setting.map { [$0.rawValue] } ?? [])
         }
     }
 }

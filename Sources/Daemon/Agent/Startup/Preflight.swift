@@ -2,34 +2,36 @@ internal import Addressing
 internal import Dataplane
 internal import Formats
 internal import Glibc
+internal import Keys
 internal import LeaseLedger
 internal import LeaseStore
 internal import Netlink
+package import Settings
 
 /// The checks of feltd's start that can run beside the running daemon. They change nothing.
 package struct Preflight: Sendable {
     /// Why feltd would refuse the settings.
     package internal(set) var objection: StartFailure?
     /// Why they do not fit the machine's interfaces and ports, as those are now.
-    var networkProblem: String?
+    package var networkProblem: StartFailure?
     /// Whether the machine would follow its token into another cluster.
-    var changesCluster = false
+    package var changesCluster = false
     /// Why --key-file cannot be read.
-    var keyFileProblem: String?
+    package var keyFileProblem: String?
     /// Whether --key-file holds a key that the machine's open cluster has never had.
-    var hasForeignKeyFile = false
+    package var hasForeignKeyFile = false
     /// Whether the machine has never had a cluster.
-    var isFirstStart = false
-    var hasLeft = false
+    package var isFirstStart = false
+    package var hasLeft = false
     package var hasRemovedTokenKey = false
     /// Whether the store holds another machine's record.
-    var knowsPeers = false
+    package var knowsPeers = false
     /// Whether root may open gossip's port, but the service may not.
-    var needsPrivilegedPort = false
+    package var needsPrivilegedPort = false
     /// The file of keys that no member has confirmed, if feltd would create a cluster with them.
-    var unconfirmedKeys: String?
+    package var unconfirmedKeys: String?
 
-    init() {}
+    package init() {}
 
     /// Checks a configuration against the machine's store. Without a cluster, only the creation of one is checked.
     package init(_ configuration: FeltdConfiguration) {
@@ -82,7 +84,9 @@ package struct Preflight: Sendable {
         }
         hasLeft = ties.hasLeft
         needsPrivilegedPort = configuration.bindPort < 1_024
-        do { try Self.checkNetwork(configuration, port: port) } catch { networkProblem = "\(error)" }
+        do { try Self.checkNetwork(configuration, port: port) } catch {
+            networkProblem = error as? StartFailure ?? StartFailure("\(error)")
+        }
     }
 
     /// An interface without an address passes: feltd waits for one.
@@ -99,7 +103,7 @@ package struct Preflight: Sendable {
         try configuration.check(underlay, isNew: false)
         let endpoint = Endpoint(address: configuration.listeningAddress(over: underlay), port: configuration.bindPort)
         do { _ = try UDPSocket(binding: endpoint) } catch {
-            if error.code == EACCES { throw ConfigurationError(Setting.bind.flag, "\(error)") }
+            if error.code == EACCES { throw StartFailure("\(Setting.bind.flag): \(error)", settings: [.bind]) }
             // The running feltd holds its own port.
             guard error.isPortTaken, endpoint.port == port else { throw error }
         }

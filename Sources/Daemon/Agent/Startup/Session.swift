@@ -1,13 +1,16 @@
 internal import Access
 internal import Addressing
 internal import Dataplane
+internal import Formats
 internal import Glibc
 internal import Gossip
+internal import Keys
 internal import LeaseLedger
 internal import LeaseStore
 internal import Logging
 internal import POSIX
 internal import Routing
+internal import Settings
 internal import StateFiles
 
 /// State that survives a change of identity within one process.
@@ -237,7 +240,7 @@ extension Launcher {
         let ledgerIdentity = identity.forLedger(clusterID: clusterID)
         var gossipConfiguration = GossipConfiguration(
             identity: ledgerIdentity, own: context.firstRecord, reserved: reserved, hint: state.own?.hint,
-            pinned: configuration.pinnedSubnet, offer: offer, differences: { request.differences(from: $0) },
+            pinned: configuration.pinnedSubnet, offer: offer, contradicts: { !request.differences(from: $0).isEmpty },
             verifyRecord: { NodeIdentity.verify($0, clusterID: clusterID) },
             verifyRevocation: { NodeIdentity.verify($0, clusterID: clusterID) },
             tunnels: { context.tunnels($0) },
@@ -403,7 +406,11 @@ extension Launcher {
     /// Reads the keys, and makes the file and its copy equal again if they differ.
     private func storedKeys(_ session: Session) async throws(StartFailure) -> KeyRingFile? {
         let directory = configuration.stateDirectory
-        guard let found = try KeyRingFile.find(in: directory, of: session.state.clusterID) else { return nil }
+        let found: KeyRingFile.Found?
+        do { found = try KeyRingFile.find(in: directory, of: session.state.clusterID) } catch {
+            throw StartFailure(error)
+        }
+        guard let found else { return nil }
         if found.isFromCopy {
             log.error("\(KeyRingFile.path(in: directory)) is damaged or lost; using its copy", id: "keys-from-copy")
         }

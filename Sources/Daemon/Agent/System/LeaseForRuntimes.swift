@@ -7,6 +7,7 @@ internal import Inspection
 internal import LeaseLedger
 package import POSIX
 internal import Routing
+internal import Settings
 
 /// The part of this node's lease that container runtimes need.
 struct LeaseForRuntimes: Hashable, Sendable {

@@ -3,6 +3,7 @@ internal import Formats
 internal import Glibc
 package import LeaseLedger
 package import Logging
+package import Settings
 internal import Synchronization
 
 /// Writes one line per event to standard error. Every event has a stable identifier under "id", and `LogRateLimit`
@@ -160,12 +161,6 @@ final class LogRateLimit: Sendable {
             return isAdmitted ? suppressed : nil
         }
     }
-}
-
-/// The format of log lines.
-package enum LogFormat: String, Sendable, CaseIterable {
-    case text
-    case json
 }
 
 extension Logger {

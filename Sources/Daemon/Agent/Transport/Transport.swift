@@ -2,6 +2,7 @@ internal import Addressing
 internal import DataPath
 internal import Glibc
 internal import Gossip
+internal import Keys
 internal import LeaseLedger
 internal import Logging
 internal import POSIX

@@ -4,6 +4,7 @@ import ArgumentParser
 internal import ControlAPI
 internal import Glibc
 internal import POSIX
+internal import Settings
 
 /// Runs feltd as a service, and says how the next machine joins.
 struct Up: AsyncParsableCommand {
@@ -51,7 +52,7 @@ struct Up: AsyncParsableCommand {
             throw Feltd.end(StartFailure(newcomer.departure), settings.logFormat)
         }
         if onlyAsks, case .success(let greeting) = newcomer.snapshot().report {
-            if let fatal = newcomer.status?.settingWarnings?.first(where: \.isFatal) {
+            if let fatal = newcomer.status?.fatalSetting {
                 throw ConfigurationError(fatal.subject.rawValue, "\(fatal.message); feltd was not restarted")
             }
             return request.report(

@@ -26,7 +26,7 @@ package struct ClusterKey: Hashable, Comparable, Sendable, CustomStringConvertib
     package var base64: String { Data(bytes).base64EncodedString() }
 
     /// Identifies the key that seals a datagram, without revealing the key.
-    var hint: UInt32 {
+    package var hint: UInt32 {
         digest("felt key hint").prefix(4).reduce(0) { $0 << 8 | UInt32($1) }
     }
 

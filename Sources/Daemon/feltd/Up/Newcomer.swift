@@ -5,9 +5,11 @@ internal import Formats
 internal import Glibc
 internal import Health
 internal import Inspection
+internal import Keys
 internal import LeaseStore
 internal import POSIX
 internal import Problems
+internal import Settings
 internal import StateFiles
 
 /// Watches this machine's feltd for `feltd up`, until its containers can reach those of the other machines.

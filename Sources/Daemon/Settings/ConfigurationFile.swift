@@ -1,19 +1,21 @@
 internal import Addressing
-internal import Formats
+package import Formats
 
 /// A file with one JSON object, as --config and --net-conf name it.
-struct ConfigurationFile {
+package struct ConfigurationFile {
     let path: String
     /// The flag and the path, for messages.
     let input: String
-    let members: [JSONValue.Member]
+    package let members: [JSONValue.Member]
 
     /// - Parameter reader: of the setting that names the file.
     init(_ reader: ConfigurationReader) throws(ConfigurationError) {
         let path = try reader.path()
         let input = "\(reader.input) \(shownPath(path))"
         let bytes: [UInt8]
-        do { bytes = try InputFile.read(path) } catch { throw ConfigurationError(input, InputFile.explain(error)) }
+        do { bytes = try InputFile.read(path) } catch {
+            throw ConfigurationError(input, InputFile.explain(error), setting: reader.setting)
+        }
         let value: JSONValue
         do { value = try JSONValue(parsing: bytes, repeatedKeys: .keepFirst) } catch {
             throw ConfigurationError(input, "is not JSON: \(error)")
@@ -28,19 +30,19 @@ struct ConfigurationFile {
     }
 
     /// A file that has yet to be written.
-    init(path: String, members: [JSONValue.Member]) {
+    package init(path: String, members: [JSONValue.Member]) {
         self.path = path
         self.input = path
         self.members = members
     }
 
-    init(path: String) throws(ConfigurationError) {
+    package init(path: String) throws(ConfigurationError) {
         try self.init(ConfigurationReader(named: NamedValue(input: "the file", values: [path])))
     }
 
     /// The settings of a file whose keys are the flags' names. Templates write null, "" or [] for one that is not set.
     /// - Parameter unset: the settings that count as missing, whatever the file says.
-    func settings(without unset: Set<Setting> = []) throws(ConfigurationError) -> [Setting: NamedValue] {
+    package func settings(without unset: Set<Setting> = []) throws(ConfigurationError) -> [Setting: NamedValue] {
         var settings: [Setting: NamedValue] = [:]
         for member in members {
             let input = "\(quoted(member.key)) in \(shownPath(path))"

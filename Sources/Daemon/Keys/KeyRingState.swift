@@ -45,7 +45,7 @@ package struct KeyRingState: Hashable, Sendable {
     /// How many keys operators can add. A rotation needs two.
     package static let maxKeys = 8
     /// How many keys a node uses. Operators on both sides of a partition may each have added some.
-    static let maxUsed = NodeSecurity.maxKeys
+    package static let maxUsed = NodeSecurity.maxKeys
     /// How many keys a ring remembers, almost all of them removed: enough for a rotation a day for eleven years.
     static let maxRemembered = 4_096
 
@@ -57,7 +57,7 @@ package struct KeyRingState: Hashable, Sendable {
     }
 
     /// The keys of a roster. Nil if there are none.
-    init?(keys: [[UInt8]]?) {
+    package init?(keys: [[UInt8]]?) {
         guard let ring = KeyRing((keys ?? []).compactMap { ClusterKey(bytes: $0) }) else { return nil }
         self.init(ring)
     }
@@ -73,7 +73,7 @@ package struct KeyRingState: Hashable, Sendable {
             entries: entries.merging(other.entries) { $0.merged(with: $1) }, choice: max(choice, other.choice))
     }
 
-    var isOverfull: Bool { entries.count > Self.maxRemembered }
+    package var isOverfull: Bool { entries.count > Self.maxRemembered }
 
     // MARK: Keys in use
 
@@ -99,12 +99,12 @@ package struct KeyRingState: Hashable, Sendable {
     package func wasRemoved(_ id: KeyID) -> Bool { entries[id] != nil && !holds(id) }
 
     /// The keys of a key file that the cluster has never had.
-    func unknownKeys(in list: KeyRing) -> [KeyID] { list.keys.map(\.id).filter { entries[$0] == nil } }
+    package func unknownKeys(in list: KeyRing) -> [KeyID] { list.keys.map(\.id).filter { entries[$0] == nil } }
 
     /// Whether the ring has changed since it was made from a token or a key file.
-    var hasHistory: Bool { clock > 0 }
+    package var hasHistory: Bool { clock > 0 }
 
-    func hasMark(_ mark: KeyID) -> Bool { entries[mark] != nil }
+    package func hasMark(_ mark: KeyID) -> Bool { entries[mark] != nil }
 
     private func holds(_ id: KeyID) -> Bool { id == choice.id || entries[id]?.key != nil }
 
@@ -127,14 +127,14 @@ package struct KeyRingState: Hashable, Sendable {
     }
 
     /// Seals with a key, and makes all other keys outdated. Does nothing if the key has been removed.
-    mutating func supersedeAll(with id: KeyID) {
+    package mutating func supersedeAll(with id: KeyID) {
         guard let key = entries[id]?.key else { return }
         choice = Choice(key, at: clock + 1)
         entries[id]?.added = choice.at
     }
 
     /// Records a fact for all nodes, in the form of a removed key. It travels with the next change of the keys.
-    mutating func addMark(_ mark: KeyID) {
+    package mutating func addMark(_ mark: KeyID) {
         guard entries[mark] == nil, entries.count < Self.maxRemembered else { return }
         entries[mark] = Entry(added: 0, key: nil)
     }

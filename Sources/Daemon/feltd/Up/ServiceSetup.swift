@@ -3,6 +3,7 @@ internal import Agent
 internal import ControlAPI
 internal import Formats
 internal import Glibc
+internal import Settings
 internal import Synchronization
 
 /// Carries an `UpPlan` out on the systemd service.
@@ -70,6 +71,7 @@ struct ServiceSetup {
 
     func run() throws(StartFailure) {
         Self.outlastSignals()
+        failureFile.remove()
         let (outcome, after) = try plan.carryOut(on: self)
         let problem = newcomer.problem(after)
         switch outcome {
@@ -79,7 +81,7 @@ struct ServiceSetup {
             throw StartFailure("\(problem) The token's key was removed on this machine. \(advice)")
         case .kept: throw StartFailure(newcomer.outlook(after))
         case .abandoned: throw StartFailure(abandonment(after: problem))
-        case .takenBack:
+        case .rolledBack:
             SystemdService.awaitStart()
             throw StartFailure(
                 "\(problem) Took back \(changedFlags): the previous settings are in use again. "
@@ -89,6 +91,8 @@ struct ServiceSetup {
             throw StartFailure("\(problem) Kept \(changedFlags): the previous settings work no better")
         }
     }
+
+    private var failureFile: StartFailureFile { StartFailureFile(runDirectory: next.runDirectory) }
 
     private var changedFlags: String { edit.settings.map(\.flag).joined(separator: ", ") }
 
@@ -107,7 +111,7 @@ struct ServiceSetup {
     private func abandonment(after problem: String) -> String {
         let stopped = "Stopped feltd" + (edit.settings.isEmpty ? "" : ", and took back \(changedFlags)")
         guard plan.request.isJoining else { return "\(problem) \(stopped)" }
-        let contradiction = StartFailure.contradiction(in: problem)
+        let contradiction = failureFile.read()
         let cause = contradiction.map { $0.problem + "." } ?? problem
         let typed = UpCommand(
             flags: request.given, unset: request.unset, joins: next.joins, showsToken: !request.printsJSON)

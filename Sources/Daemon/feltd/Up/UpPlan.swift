@@ -1,13 +1,15 @@
 internal import Addressing
-package import ControlAPI
+internal import Agent
+internal import ControlAPI
 internal import Formats
 internal import Health
 internal import Problems
+internal import Settings
 
 /// feltd's state at one moment, as `feltd up` sees it.
-package struct UpSnapshot: Sendable {
+struct UpSnapshot: Sendable {
     /// How far feltd has got, ordered from worst to best.
-    package enum State: Comparable, Sendable {
+    enum State: Comparable, Sendable {
         case interrupted, exited
         /// feltd lacks its address, its disk or its subnet.
         case waiting
@@ -20,18 +22,18 @@ package struct UpSnapshot: Sendable {
         case working
     }
 
-    package private(set) var state: State
-    package private(set) var status: StatusInfo?
+    private(set) var state: State
+    private(set) var status: StatusInfo?
     /// The greeting, or what is still missing.
-    package private(set) var report: Result<String, StartFailure>
+    private(set) var report: Result<String, StartFailure>
 
     /// Creates the snapshot of a feltd that does not answer.
-    package init(_ state: State, _ problem: String) {
+    init(_ state: State, _ problem: String) {
         self.state = state
         report = .failure(StartFailure(problem))
     }
 
-    package init(_ status: StatusInfo, members: [MemberInfo], report: Result<String, StartFailure>) {
+    init(_ status: StatusInfo, members: [MemberInfo], report: Result<String, StartFailure>) {
         self.status = status
         self.report = report
         let lacksNothing = (try? report.get()) != nil
@@ -58,7 +60,7 @@ package struct UpSnapshot: Sendable {
 }
 
 /// The service that an `UpPlan` is carried out on.
-package protocol UpService {
+protocol UpService {
     /// Writes the new or the previous settings.
     /// - Parameter failure: why the files change again. Nil at first.
     func write(_ settings: UpPlan.Settings, after failure: UpSnapshot?) throws(StartFailure)
@@ -74,47 +76,47 @@ package protocol UpService {
 }
 
 /// The two decisions of `feltd up`: what to do, and whether to take it back. It acts only through an `UpService`.
-package struct UpPlan: Sendable {
+struct UpPlan: Sendable {
     /// The command line, compared with the machine.
-    package struct Request: Sendable {
+    struct Request: Sendable {
         /// The settings whose stored meaning changes.
-        package var changed: [Setting] = []
-        package var unset: Set<Setting> = []
-        package var isJoining = false
+        var changed: [Setting] = []
+        var unset: Set<Setting> = []
+        var isJoining = false
         /// The checks of the new settings.
-        package var next = Preflight()
+        var next = Preflight()
         /// The checks of the stored settings. Nil if those settings cannot be read.
-        package var stored: Preflight? = Preflight()
-        package var isActive = false
-        package var isEnabled = false
+        var stored: Preflight? = Preflight()
+        var isActive = false
+        var isEnabled = false
         /// Whether a file has changed since the running feltd read it.
-        package var isEdited = false
+        var isEdited = false
         /// The installed release and the host's name, if the running feltd has others.
-        package var newRelease: String?
-        package var newName: String?
+        var newRelease: String?
+        var newName: String?
 
-        package init() {}
+        init() {}
     }
 
-    package enum Settings: Sendable {
+    enum Settings: Sendable {
         case new, previous
     }
 
-    package enum Outcome: Sendable {
+    enum Outcome: Sendable {
         case done
         /// The command fails, and the new settings stay.
         case kept
         /// A first join has failed: feltd is stopped, and the files are as they were.
         case abandoned
         /// The change has done harm, so the previous settings are in use again.
-        case takenBack
+        case rolledBack
         /// The previous settings work no better, so the new ones have returned.
         case broughtBack
     }
 
-    package let request: Request
+    let request: Request
     /// Why feltd has to restart. Empty if it does not.
-    package private(set) var restartReasons: [String]
+    private(set) var restartReasons: [String]
     private var otherChanges: [String] = []
     /// A worse state suggests that the change has done harm.
     private let expected: UpSnapshot.State
@@ -122,10 +124,10 @@ package struct UpPlan: Sendable {
     /// Whether the machine belongs to a cluster with others.
     private let isMember: Bool
 
-    package var changes: [String] { restartReasons + otherChanges }
+    var changes: [String] { restartReasons + otherChanges }
 
     /// - Throws: if feltd would not run. An interface that is away counts only if its setting may be new.
-    package init(_ request: Request, before: UpSnapshot) throws(StartFailure) {
+    init(_ request: Request, before: UpSnapshot) throws(StartFailure) {
         func refusal(_ problem: String, isStored: Bool) -> StartFailure {
             StartFailure("\(problem); feltd was not restarted", status: isStored ? StartFailure.usage : 1)
         }
@@ -139,7 +141,7 @@ package struct UpPlan: Sendable {
         }
         if let problem = request.next.networkProblem {
             let isStored = problem == request.stored?.networkProblem
-            if !isStored || request.isEdited { throw refusal(problem, isStored: isStored) }
+            if !isStored || request.isEdited { throw refusal("\(problem)", isStored: isStored) }
         }
         if let problem = request.next.keyFileProblem, request.changed.contains(.keyFile) {
             throw refusal(problem, isStored: false)
@@ -157,8 +159,8 @@ package struct UpPlan: Sendable {
                     + "stop feltd and remove \(shownPath(path)) first", isStored: false)
         }
         // In its sandbox, feltd sees faults that root does not, such as a port below 1024.
-        if let fatal = before.status?.settingWarnings?.first(where: \.isFatal), let stored = request.stored,
-            stored.objection == nil, stored.networkProblem == nil, !request.mends(fatal)
+        if let fatal = before.status?.fatalSetting, let stored = request.stored, stored.objection == nil,
+            stored.networkProblem == nil, !request.mends(fatal)
         {
             throw refusal("\(fatal.subject) \(fatal.message)", isStored: true)
         }
@@ -179,7 +181,7 @@ package struct UpPlan: Sendable {
 
     /// Applies the new settings, and takes them back if they do harm.
     /// - Returns: with the outcome, the last snapshot of feltd with the new settings.
-    package func carryOut(on service: some UpService) throws(StartFailure) -> (outcome: Outcome, after: UpSnapshot) {
+    func carryOut(on service: some UpService) throws(StartFailure) -> (outcome: Outcome, after: UpSnapshot) {
         try service.write(.new, after: nil)
         let after = service.start(with: .new, until: isDone)
         if isDone(after) { return (.done, after) }
@@ -199,14 +201,14 @@ package struct UpPlan: Sendable {
         // The change may have done harm. The previous settings have to show that.
         try service.write(.previous, after: after)
         let retried = service.start(with: .previous) { $0.state >= max(expected, .unanswered) }
-        if retried.state > after.state || retried.state == .interrupted { return (.takenBack, after) }
+        if retried.state > after.state || retried.state == .interrupted { return (.rolledBack, after) }
         try service.write(.new, after: after)
         try service.restart()
         return (.broughtBack, after)
     }
 
     /// Whether the command has changed a member's settings, and no peer shows that they work.
-    package func isUnverified(_ after: UpSnapshot) -> Bool {
+    func isUnverified(_ after: UpSnapshot) -> Bool {
         isMember && !request.changed.isEmpty && after.state == .unanswered
     }
 
@@ -217,11 +219,19 @@ package struct UpPlan: Sendable {
 }
 
 extension UpPlan.Request {
-    /// Whether the command replaces or removes the setting that feltd's warning names, as a flag or as a key.
+    /// Whether the command replaces or removes the setting that feltd's warning names.
     fileprivate func mends(_ warning: StatusInfo.Note) -> Bool {
         changed.contains { setting in
-            let isNamed = ["\(setting.flag):", "\"\(setting.rawValue)\" in "].contains { warning.message.contains($0) }
+            let isNamed = warning.settings?.contains(setting.rawValue) == true
             return isNamed && !(setting == .bind && next.needsPrivilegedPort)
         }
+    }
+}
+
+extension StatusInfo {
+    /// The warning that feltd would not start again. If feltd reports that problem and marks no warning, the last
+    /// warning stands in, so that a restart is still refused.
+    var fatalSetting: Note? {
+        settingWarnings?.first(where: \.isFatal) ?? (ownProblems.contains(.settingFatal) ? settingWarnings?.last : nil)
     }
 }

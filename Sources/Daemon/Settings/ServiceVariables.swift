@@ -1,7 +1,7 @@
 internal import Addressing
 internal import Formats
 internal import Glibc
-internal import LeaseLedger
+package import LeaseLedger
 internal import POSIX
 
 /// The settings in a file such as /etc/default/feltd.
@@ -27,7 +27,7 @@ package struct ServiceVariables {
 
     /// The variables with which a running feltd would not start again.
     /// - Parameter cluster: the settings that it has agreed on.
-    func unusable(in cluster: NetworkSettings?) -> [ConfigurationError] {
+    package func unusable(in cluster: NetworkSettings?) -> [ConfigurationError] {
         [unknown].compactMap(\.self) + wrongValues(in: cluster) + missingFiles
     }
 
@@ -65,7 +65,7 @@ package struct ServiceVariables {
             }
             // A new token may lead into another cluster.
             guard newValue(of: .join) == nil else { return nil }
-            return cluster.flatMap { scratch.request.differences(from: $0).first }.map(reader.fail)
+            return cluster.flatMap { scratch.request.differences(from: $0).first?.text }.map(reader.fail)
         }
     }
 

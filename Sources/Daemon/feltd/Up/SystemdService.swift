@@ -2,6 +2,7 @@ internal import Addressing
 internal import Agent
 internal import LeaseStore
 internal import POSIX
+internal import Settings
 internal import StateFiles
 
 /// The systemd unit of the package.

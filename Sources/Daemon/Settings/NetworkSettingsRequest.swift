@@ -3,6 +3,13 @@ package import LeaseLedger
 
 /// The cluster's settings, as far as the operator has named them. A joining node takes the others from the cluster.
 package struct NetworkSettingsRequest: Hashable, Sendable {
+    /// A named setting for which the cluster has another value.
+    package struct Difference: Hashable, Sendable {
+        package let setting: Setting
+        /// Names the setting and both values.
+        package let text: String
+    }
+
     package var network: IPv4Block?
     package var subnetLength: Int?
     package var subnetMin: IPv4Address?
@@ -42,11 +49,10 @@ package struct NetworkSettingsRequest: Hashable, Sendable {
         return settings
     }
 
-    /// Describes each named setting that differs from the cluster's, with both values.
-    package func differences(from settings: NetworkSettings) -> [String] {
-        func line<Value: Equatable>(_ setting: Setting, _ mine: Value?, _ theirs: Value) -> String? {
+    package func differences(from settings: NetworkSettings) -> [Difference] {
+        func line<Value: Equatable>(_ setting: Setting, _ mine: Value?, _ theirs: Value) -> Difference? {
             guard let mine, mine != theirs else { return nil }
-            return "\(setting.flag) is \(mine) here and \(theirs) in the cluster"
+            return Difference(setting: setting, text: "\(setting.flag) is \(mine) here and \(theirs) in the cluster")
         }
         // Nodes can offer WireGuard besides the cluster's backend.
         let fits = backend == settings.backend || backend == .wireGuard && settings.backend != .alloc

@@ -1,7 +1,7 @@
 package import Addressing
 internal import Crypto
 internal import Formats
-internal import LeaseLedger
+package import LeaseLedger
 internal import LeaseStore
 
 /// The data that a new node needs to join: the cluster's key, its identity, and members' addresses. Keep it secret.
@@ -16,9 +16,14 @@ internal import LeaseStore
 package struct JoinToken: Hashable, Sendable {
     package struct Invitation: Hashable, Sendable {
         /// The hash of the recovery key.
-        let anchor: NodeID
+        package let anchor: NodeID
         /// The invitation's private key. Nil, written as zeros, in the recovery line and once the machine has joined.
-        var seed: [UInt8]?
+        package var seed: [UInt8]?
+
+        package init(anchor: NodeID, seed: [UInt8]?) {
+            self.anchor = anchor
+            self.seed = seed
+        }
     }
 
     package let key: ClusterKey
@@ -26,7 +31,7 @@ package struct JoinToken: Hashable, Sendable {
     package let seeds: [Endpoint]
     /// The host name and port of a member that has a name in --public-ip.
     package let name: HostPort?
-    package internal(set) var invitation: Invitation?
+    package var invitation: Invitation?
 
     /// Whether the token leads to a managed cluster, but admits no machine.
     package var isRecoveryLine: Bool { invitation != nil && invitation?.seed == nil }
@@ -37,7 +42,7 @@ package struct JoinToken: Hashable, Sendable {
         return Roster.Invitation.id(ofKey: key).hexadecimal
     }
 
-    static let maxSeeds = 8
+    package static let maxSeeds = 8
     private static let prefixes = ["felt1-", "felt2-"]
     private static let noSeed = [UInt8](repeating: 0, count: 32)
     private static let shortestBody = 20
@@ -136,10 +141,10 @@ extension JoinToken {
     }
 
     /// Whether the text has a token, whole or damaged.
-    static func isMentioned(in text: String) -> Bool { !tokenWords(in: text).isEmpty || !all(in: text).isEmpty }
+    package static func isMentioned(in text: String) -> Bool { !tokenWords(in: text).isEmpty || !all(in: text).isEmpty }
 
     /// The whole tokens in a text. Ignores characters that no token has; the checksum tells where a token ends.
-    static func all(in text: String) -> [JoinToken] {
+    package static func all(in text: String) -> [JoinToken] {
         let plain = uncorrected(text).utf8.filter { Character(Unicode.Scalar($0)).isOfPlainName }
         // A line may have ended within the prefix.
         let letters = Array(uncorrected(String(decoding: plain, as: UTF8.self)).utf8)

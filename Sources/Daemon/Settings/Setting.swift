@@ -1,9 +1,10 @@
 internal import Addressing
 internal import Formats
+internal import Keys
 
 /// A setting of feltd, by the name of its flag without the dashes. The keys of --config are the same. Environment
 /// variables have the name in upper snake case, after FELTD_.
-package struct Setting: Hashable, CaseIterable, ExpressibleByStringLiteral, Sendable {
+package struct Setting: Codable, Hashable, CaseIterable, ExpressibleByStringLiteral, Sendable {
     /// The declaration of a setting.
     package struct Row: Sendable {
         typealias Apply = @Sendable (inout FeltdConfiguration, ConfigurationReader) throws -> Void

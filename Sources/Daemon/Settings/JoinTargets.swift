@@ -1,5 +1,6 @@
 internal import Addressing
 internal import Formats
+internal import Keys
 internal import LeaseStore
 internal import POSIX
 

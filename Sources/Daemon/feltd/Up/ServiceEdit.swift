@@ -2,24 +2,21 @@ internal import Addressing
 internal import Formats
 internal import FoundationEssentials
 internal import Glibc
-internal import LeaseStore
+internal import Keys
 internal import POSIX
+internal import Settings
 
-/// The files that configure feltd as a service: its settings, and the token with which the machine joined.
-package struct ServiceFiles: Sendable {
-    private let directory: String
-    package var settings: String { directory + "/feltd.json" }
-    private var token: String { directory + "/token" }
-
+/// How `feltd up` changes the files.
+extension ServiceFiles {
     /// The changes that `feltd up` has to write to the files.
-    package struct Edit: Sendable {
+    struct Edit: Sendable {
         /// The settings whose meaning changes.
-        package fileprivate(set) var settings: [Setting] = []
+        fileprivate(set) var settings: [Setting] = []
         /// The bytes of each file before and after. Nil stands for no file.
         fileprivate var files: [(path: String, old: [UInt8]?, new: [UInt8]?)] = []
 
         /// The edit that undoes this one.
-        package var reversed: Edit {
+        var reversed: Edit {
             Edit(settings: settings, files: files.reversed().map { ($0.path, $0.new, $0.old) })
         }
 
@@ -29,7 +26,7 @@ package struct ServiceFiles: Sendable {
     }
 
     /// How far the machine belongs to the cluster of the given token.
-    package enum Standing: Sendable {
+    enum Standing: Sendable {
         case outside
         /// The roster lists it, so it needs no invitation.
         case listed
@@ -37,20 +34,12 @@ package struct ServiceFiles: Sendable {
         case inTouch
     }
 
-    package init(directory: String = "/etc/felt") { self.directory = directory }
-
-    /// The file of settings. Nil if there is none.
-    package var presentSettings: String? { Files.exists(settings) ? settings : nil }
-
-    /// The file with the service's environment variables, which override the settings.
-    package static let environment = ServiceEnvironment.path(of: .unnamed)
-
     /// Works out how flags go into the file of settings. A setting keeps its spelling if its meaning stays. A value that
     /// makes no difference is left out, because the last release does not start with a key that it does not know.
     /// - Parameters:
     ///   - joins: the targets of --join, which cannot be read from standard input again.
     ///   - environment: the service's variables.
-    package func edit(
+    func edit(
         _ flags: [Setting: [String]], unset: Set<Setting> = [], joins: [FeltdConfiguration.JoinTarget],
         standing: Standing = .outside, environment: [String: String] = [:]
     ) throws(ConfigurationError) -> Edit {
@@ -80,7 +69,7 @@ package struct ServiceFiles: Sendable {
     }
 
     /// The values in the file of settings. A setting whose value is wrong has none.
-    package var storedValues: [Setting: [String]] {
+    var storedValues: [Setting: [String]] {
         guard let members = try? ConfigurationFile(path: settings).members else { return [:] }
         let values = members.compactMap { try? ConfigurationFile(path: settings, members: [$0]).settings() }
         return values.joined().reduce(into: [:]) { $0[$1.key] = $1.value.values }
@@ -88,7 +77,7 @@ package struct ServiceFiles: Sendable {
 
     /// The command that undoes an edit which is yet to be written. It leaves --join alone, because the previous token
     /// is not kept. Nil if the edit changes nothing else.
-    package func commandToUndo(_ edit: Edit) -> UpCommand? {
+    func commandToUndo(_ edit: Edit) -> UpCommand? {
         let changed = Set(edit.settings).subtracting([.join])
         guard !changed.isEmpty else { return nil }
         let previous = storedValues.filter { changed.contains($0.key) }
@@ -96,7 +85,7 @@ package struct ServiceFiles: Sendable {
     }
 
     /// Writes nothing if somebody else has changed one of the files meanwhile.
-    package func write(_ edit: Edit) throws(ConfigurationError) {
+    func write(_ edit: Edit) throws(ConfigurationError) {
         for (path, old, _) in edit.files where (try? Files.read(path)) != old {
             // feltd itself erases an invitation.
             var expected = try? JoinToken(foundIn: String(decoding: old ?? [], as: UTF8.self))
@@ -112,18 +101,6 @@ package struct ServiceFiles: Sendable {
         } catch {
             throw ConfigurationError(shownPath(settings), "cannot be written: \(error.reason)")
         }
-    }
-
-    /// The configuration with which the service would start, once these flags are stored.
-    package func nextStart(
-        _ flags: [Setting: [String]] = [:], unset: Set<Setting> = [], joins: [FeltdConfiguration.JoinTarget] = []
-    ) throws(ConfigurationError) -> FeltdConfiguration {
-        var flags = flags
-        flags[.config] = presentSettings.map { [$0] }
-        // Standard input can be read only once.
-        flags[.join] = flags[.join].map { _ in joins.map(\.text) }
-        let variables = ServiceVariables(path: Self.environment).environment.filter { $0.value != "-" }
-        return try FeltdConfiguration(flags: flags, environment: variables, hostName: nil, unset: unset)
     }
 
     /// Returns the configuration that feltd would read from this file and environment, or nil if it refuses them.
@@ -153,40 +130,12 @@ package struct ServiceFiles: Sendable {
         return meanTheSame(file, without, environment) && meanTheSame(alone, .object([]), [:])
     }
 
-    /// A file that has changed since the feltd with this configuration read it. Nil if there is none.
-    package func editedFile(of running: FeltdConfiguration) -> String? {
-        func changed(_ path: String) -> (Int, Int)? {
-            var status = stat()
-            return stat(path, &status) == 0 ? (status.st_ctim.tv_sec, status.st_ctim.tv_nsec) : nil
-        }
-        guard let started = changed(running.runDirectory + "/feltd.sock") else { return settings }
-        let netConf = try? ConfigurationFile(path: settings).settings()[.netConf]?.values.last
-        let imported = StateDirectory(running.stateDirectory)[.importedSettings]
-        // `eraseInvitation` writes the token after the start.
-        let tokenFile = storedToken?.isRecoveryLine == true ? nil : token
-        let paths: [String?] = [settings, Self.environment, imported, tokenFile, netConf, running.keyFile]
-        return paths.compactMap(\.self).first { path in changed(path).map { $0 >= started } ?? false }
-    }
-
-    private var storedToken: JoinToken? { try? JoinToken(foundIn: InputFile.text(token)) }
-
     /// Takes the invitation's private key out of the token file, so that a thief cannot invite others with it. Call this
     /// once the machine has stored its voucher.
-    package func eraseInvitation() {
+    func eraseInvitation() {
         guard var kept = storedToken, kept.invitation?.seed != nil else { return }
         kept.invitation?.seed = nil
         try? Files.write(Array((kept.text + "\n").utf8), to: token)
-    }
-
-    /// The same for the service, whose sandbox lets it write the file but not replace it. Only the token's own bytes
-    /// change, so a power cut leaves no mixture of two texts.
-    func eraseInPlace(_ used: JoinToken) {
-        var erased = used
-        erased.invitation?.seed = nil
-        guard erased != used, let place = (try? Files.read(token))?.firstRange(of: used.text.utf8),
-            let file = try? Descriptor(opening: token, flags: O_WRONLY)
-        else { return }
-        if pwrite(file.number, erased.text, place.count, place.lowerBound) > 0 { fsync(file.number) }
     }
 
     /// Returns the value of the key `join`. Adds the given token to the edit, unless the stored token is equivalent.
@@ -218,13 +167,6 @@ package struct ServiceFiles: Sendable {
 
 extension FeltdConfiguration.JoinTarget {
     fileprivate var token: JoinToken? { if case .token(let token) = self { token } else { nil } }
-
-    fileprivate var text: String {
-        switch self {
-        case .host(let host): "\(host)"
-        case .token(let token): token.text
-        }
-    }
 
     /// Whether a machine with this target would gain nothing by the other.
     fileprivate func serves(as other: Self, _ standing: ServiceFiles.Standing) -> Bool {

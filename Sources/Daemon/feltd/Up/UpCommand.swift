@@ -1,15 +1,17 @@
 internal import Addressing
 internal import Formats
+internal import Keys
+internal import Settings
 
 /// A `feltd up` command for the operator to paste.
-package struct UpCommand: Sendable, CustomStringConvertible {
+struct UpCommand: Sendable, CustomStringConvertible {
     /// The values of --join are ignored: standard input cannot be read again, so `joins` stands for them.
     private(set) var flags: [Setting: [String]]
     private(set) var unset: Set<Setting>
     private let joins: [FeltdConfiguration.JoinTarget]
     private let showsToken: Bool
 
-    package init(
+    init(
         flags: [Setting: [String]], unset: Set<Setting>, joins: [FeltdConfiguration.JoinTarget] = [],
         showsToken: Bool = false
     ) {
@@ -22,7 +24,7 @@ package struct UpCommand: Sendable, CustomStringConvertible {
     /// The same command, changed so that feltd gets none of these settings.
     /// - Parameter stored: the settings in the service's file.
     /// - Returns: nil if one of them has another source, which the command cannot change.
-    package func dropping(_ settings: [Setting], stored: Set<Setting>) -> UpCommand? {
+    func dropping(_ settings: [Setting], stored: Set<Setting>) -> UpCommand? {
         var command = self
         for setting in settings {
             guard flags[setting] != nil || stored.contains(setting) else { return nil }
@@ -32,7 +34,7 @@ package struct UpCommand: Sendable, CustomStringConvertible {
         return command
     }
 
-    package var description: String {
+    var description: String {
         var input = ""
         var words = ["sudo feltd up"]
         for target in joins {

@@ -1,7 +1,7 @@
 internal import Addressing
-internal import Agent
 internal import ControlAPI
 internal import Formats
+internal import Settings
 
 /// The command line of `feltd up`: feltd's own flags, and those that only this command has.
 struct UpRequest {

@@ -14,14 +14,16 @@ package struct KeyFile: Sendable {
         package let clusterID: UInt64?
 
         /// The cluster that a new machine joins with this file.
-        var cluster: UInt64 { clusterID ?? keys.oldest.clusterID }
+        package var cluster: UInt64 { clusterID ?? keys.oldest.clusterID }
 
         /// Whether a machine takes these keys. A key file only admits a machine, so a member keeps the keys that it has.
         /// - Parameters:
         ///   - digest: that of the file at the last start. Nil if the machine has no keys.
         ///   - ownCluster: the machine's cluster. The digest does not show that only the comment has changed.
         ///   - tokenCluster: the cluster of the token in --join, which must not learn another cluster's keys.
-        func isUsed(after digest: [UInt8]?, in ownCluster: UInt64? = nil, hasHadPeer: Bool, tokenCluster: UInt64?)
+        package func isUsed(
+            after digest: [UInt8]?, in ownCluster: UInt64? = nil, hasHadPeer: Bool, tokenCluster: UInt64?
+        )
             -> Bool
         {
             if let tokenCluster, tokenCluster != cluster { return false }

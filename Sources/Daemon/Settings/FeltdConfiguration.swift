@@ -1,6 +1,7 @@
 package import Addressing
-internal import Dataplane
+package import Dataplane
 internal import Formats
+package import Keys
 package import LeaseLedger
 internal import LeaseStore
 package import Logging
@@ -125,7 +126,7 @@ package struct FeltdConfiguration: Equatable, Sendable {
             objections += reader.objections
         }
         if let netConf = chosen[.netConf] {
-            let reader = ConfigurationReader(named: netConf)
+            let reader = ConfigurationReader(named: netConf, setting: .netConf)
             let flannel = try ConfigurationFile(reader).flannelSettings()
             chosen.merge(flannel.settings) { mine, _ in mine }
             leftOut = flannel.leftOut
@@ -163,7 +164,7 @@ package struct FeltdConfiguration: Equatable, Sendable {
         for row in Setting.table {
             guard let named = chosen[row.setting] else { continue }
             if row.isRetired { leftOut.append("\(named.input) is left out: it no longer has an effect, so remove it") }
-            let reader = ConfigurationReader(named: named)
+            let reader = ConfigurationReader(named: named, setting: row.setting)
             do { try row.apply(&self, reader) } catch { throw error as? ConfigurationError ?? reader.fail("\(error)") }
             objections += reader.objections
         }
@@ -171,10 +172,32 @@ package struct FeltdConfiguration: Equatable, Sendable {
     }
 
     /// Whether the operator has chosen how packets travel. Otherwise feltd encrypts them where it can.
-    var namesBackend: Bool { request.backend != nil || request.directRouting == true || isImported }
+    package var namesBackend: Bool { request.backend != nil || request.directRouting == true || isImported }
 
     /// Whether feltd has run on this machine.
-    var hasState: Bool { [.database, .cluster].contains(where: StateDirectory(stateDirectory).has) }
+    package var hasState: Bool { [.database, .cluster].contains(where: StateDirectory(stateDirectory).has) }
+
+    /// The only address on which gossip listens. Nil if it listens on all.
+    package var boundAddress: AnyIPAddress? { bindAddress?.isUnspecified == true ? nil : bindAddress }
+
+    package var token: JoinToken? {
+        joins.lazy.compactMap { if case .token(let token) = $0 { token } else { nil } }.first
+    }
+
+    package var dataplaneOptions: DataplaneOptions {
+        var options = DataplaneOptions()
+        options.device = device
+        options.mtu = mtu
+        options.blackhole = blackhole
+        options.learning = learning
+        options.gbp = gbp
+        options.udpChecksum = udpChecksum
+        if requiresEncryption || request.backend == .wireGuard { options.requiresEncryption = requiresEncryption }
+        if request.backend != nil, !request.isAutomatic { options.namesBackend = true }
+        if request.isAutomatic { options.trustsLAN = true }
+        if !usesPlainRoutes { options.declinesPlainRoutes = true }
+        return options
+    }
 
     mutating func use(_ instance: Instance) {
         self.instance = instance
@@ -298,4 +321,10 @@ extension FeltdConfiguration {
             }
         return candidates.lazy.compactMap { chosen[$0]?.input }.first ?? candidates[0].flag
     }
+}
+
+/// The format of log lines.
+package enum LogFormat: String, Sendable, CaseIterable {
+    case text
+    case json
 }

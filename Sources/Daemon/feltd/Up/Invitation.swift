@@ -1,7 +1,8 @@
 internal import Addressing
-internal import Agent
 internal import ControlAPI
 internal import Formats
+internal import Keys
+internal import Settings
 
 /// The messages of `feltd up` about tokens and joining.
 struct Invitation {

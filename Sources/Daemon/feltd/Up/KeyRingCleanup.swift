@@ -1,4 +1,5 @@
 internal import Glibc
+internal import Keys
 internal import LeaseStore
 internal import POSIX
 
@@ -6,31 +7,21 @@ internal import POSIX
 ///
 /// feltd stores a token's key before any member has answered. Started without the token, it would then create a second
 /// cluster with the ID and the key of the first.
-package struct KeyRingCleanup: Sendable {
+struct KeyRingCleanup: Sendable {
     private let stateDirectory: String
     /// The ring that the machine had before. It is never removed.
     private let previous: KeyRingFile?
 
     /// Call this before feltd starts.
-    package init(stateDirectory: String) {
+    init(stateDirectory: String) {
         self.stateDirectory = stateDirectory
         previous = try? KeyRingFile.read(in: stateDirectory)
     }
 
     /// Call this after feltd has stopped.
-    package func run() {
+    func run() {
         guard let id = KeyRingFile.unconfirmed(in: stateDirectory)?.clusterID, id != previous?.clusterID else { return }
         unlink(KeysFile.copy(in: stateDirectory).path)
         unlink(KeyRingFile.path(in: stateDirectory))
-    }
-}
-
-extension KeyRingFile {
-    /// The ring of an open cluster that the store does not belong to yet. A managed cluster's ring never creates a cluster.
-    static func unconfirmed(in stateDirectory: String) -> KeyRingFile? {
-        guard let ring = try? read(in: stateDirectory), ring.access == nil,
-            let state = try? LeaseStoreReader(stateDirectory: stateDirectory).readAll(), state.clusterID == nil
-        else { return nil }
-        return ring
     }
 }

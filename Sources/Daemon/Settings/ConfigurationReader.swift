@@ -3,6 +3,7 @@ internal import ControlAPI
 internal import Dataplane
 internal import Formats
 internal import Glibc
+internal import Keys
 internal import LeaseLedger
 internal import Logging
 
@@ -10,17 +11,19 @@ internal import Logging
 final class ConfigurationReader {
     let input: String
     let values: [String]
+    let setting: Setting?
     /// The faults of values that a working machine may have stored. For each, the reader has returned a usable value.
     private(set) var objections: [ConfigurationError] = []
 
-    init(named: NamedValue) {
+    init(named: NamedValue, setting: Setting? = nil) {
+        self.setting = setting
         input = named.input
         values = named.values
     }
 
     private static let maxEntries = 1_024
 
-    func fail(_ problem: String) -> ConfigurationError { ConfigurationError(input, problem) }
+    func fail(_ problem: String) -> ConfigurationError { ConfigurationError(input, problem, setting: setting) }
 
     func object(_ problem: String, to place: String? = nil) {
         objections.append(ConfigurationError(place ?? input, problem))
@@ -275,22 +278,19 @@ final class ConfigurationReader {
     }
 }
 
-/// A path for a one-line message. Quoted if it contains characters that would confuse the reader.
-func shownPath(_ path: String) -> String {
-    let isPlain = path.utf8.allSatisfy { $0 > 0x20 && $0 != 0x7F && $0 != 0x22 && $0 != 0x5C }
-    return isPlain && !path.isEmpty ? path : quoted(path)
-}
-
 /// A setting that cannot be used: its name, what is wrong, and what to do. Ends the start with status 64.
 package struct ConfigurationError: Error, Hashable, Sendable, CustomStringConvertible {
     /// The setting as the operator wrote it: "--vni", "FELTD_VNI", "vni in /etc/felt.json",
     /// "SubnetLen in net-conf.json".
     package let input: String
     package let problem: String
+    /// The setting whose value is at fault. Nil if the input names none, or if several are involved.
+    package let setting: Setting?
 
-    package init(_ input: String, _ problem: String) {
+    package init(_ input: String, _ problem: String, setting: Setting? = nil) {
         self.input = input
         self.problem = problem
+        self.setting = setting
     }
 
     package var description: String { "\(input): \(problem)" }

@@ -81,13 +81,13 @@ let package = Package(
         // Machine: this machine's disk and kernel.
         .target(name: "Formats", dependencies: ["POSIX", "Addressing"], path: "Sources/Machine/Formats"),
         .target(
-            name: "LeaseStore", dependencies: ["Addressing", "LeaseLedger", "POSIX", "CSQLite", crypto],
+            name: "LeaseStore", dependencies: ["POSIX", "CSQLite", "Addressing", "LeaseLedger", crypto],
             path: "Sources/Machine/LeaseStore"),
         .target(
-            name: "Netlink", dependencies: ["Addressing", "CNetlink", "CLinux", "POSIX"],
+            name: "Netlink", dependencies: ["CLinux", "POSIX", "CNetlink", "Addressing"],
             path: "Sources/Machine/Netlink"),
         .target(
-            name: "Dataplane", dependencies: ["Addressing", "LeaseLedger", "DataPath", "Netlink", "POSIX"],
+            name: "Dataplane", dependencies: ["POSIX", "Addressing", "LeaseLedger", "DataPath", "Netlink"],
             path: "Sources/Machine/Dataplane"),
         .target(
             name: "StateFiles",
@@ -97,7 +97,7 @@ let package = Package(
         // Daemon: the pure choice of paths, the event loop that connects all parts, and its socket for clients.
         .target(name: "Problems", dependencies: ["Addressing", "Formats"], path: "Sources/Daemon/Problems"),
         .target(
-            name: "ControlAPI", dependencies: ["Addressing", "POSIX", "CRelease", "Formats", "Problems"],
+            name: "ControlAPI", dependencies: ["POSIX", "CRelease", "Addressing", "Formats", "Problems"],
             path: "Sources/Daemon/ControlAPI"),
         .target(
             name: "Health", dependencies: ["Addressing", "Formats", "Problems", "ControlAPI"],
@@ -105,20 +105,20 @@ let package = Package(
         .target(
             name: "Inspection",
             dependencies: [
-                "Addressing", "LeaseLedger", "LeaseStore", "Netlink", "DataPath", "Dataplane", "ControlAPI", "POSIX",
-                "Formats", "Problems", "Health", "StateFiles",
+                "POSIX", "Addressing", "LeaseLedger", "DataPath", "Formats", "LeaseStore", "Netlink", "Dataplane",
+                "StateFiles", "Problems", "ControlAPI", "Health",
             ],
             path: "Sources/Daemon/Inspection"),
         .target(
             name: "Routing",
             dependencies: [
-                "Addressing", "LeaseLedger", "Gossip", "Access", "Paths", "DataPath", "Dataplane", "Netlink",
-                "ControlAPI", "Problems", "Health",
+                "Addressing", "LeaseLedger", "Access", "Paths", "Gossip", "DataPath", "Netlink", "Dataplane",
+                "Problems", "ControlAPI", "Health",
             ],
             path: "Sources/Daemon/Routing"),
         .target(
             name: "Keys",
-            dependencies: ["POSIX", "Addressing", "LeaseLedger", "Formats", "LeaseStore", "Problems", crypto],
+            dependencies: ["POSIX", "Addressing", "LeaseLedger", "Formats", "LeaseStore", crypto],
             path: "Sources/Daemon/Keys"),
         .target(
             name: "Settings",
@@ -129,15 +129,15 @@ let package = Package(
         .target(
             name: "Agent",
             dependencies: [
-                "Addressing", "LeaseLedger", "Gossip", "Access", "Paths", "Names", "LeaseStore", "Dataplane", "Netlink",
-                "ControlAPI", "Inspection", "DataPath", "Routing", "POSIX", "CLinux", "Formats", "Problems", "Health",
-                "StateFiles", "Keys", "Settings", crypto, logging,
+                "CLinux", "POSIX", "Addressing", "LeaseLedger", "Access", "Paths", "Gossip", "Names", "DataPath",
+                "Formats", "LeaseStore", "Netlink", "Dataplane", "StateFiles", "Problems", "ControlAPI", "Health",
+                "Inspection", "Routing", "Keys", "Settings", crypto, logging,
             ], path: "Sources/Daemon/Agent"),
         .executableTarget(
             name: "feltd",
             dependencies: [
-                "Agent", "Addressing", "ControlAPI", "Inspection", "POSIX", "Formats", "Problems", "StateFiles",
-                "LeaseStore", "Health", "CLinux", "Keys", "Settings", argumentParser, logging,
+                "CLinux", "POSIX", "Addressing", "Formats", "LeaseStore", "StateFiles", "Problems", "ControlAPI",
+                "Health", "Inspection", "Keys", "Settings", "Agent", argumentParser, logging,
             ],
             path: "Sources/Daemon/feltd"),
 
@@ -145,12 +145,12 @@ let package = Package(
         .target(
             name: "Diagnosis",
             dependencies: [
-                "Addressing", "LeaseStore", "LeaseLedger", "Netlink", "Dataplane", "ControlAPI", "Inspection", "POSIX",
-                "CLinux", "Formats", "Problems", "Health", "StateFiles",
+                "CLinux", "POSIX", "Addressing", "LeaseLedger", "Formats", "LeaseStore", "Netlink", "Dataplane",
+                "StateFiles", "Problems", "ControlAPI", "Health", "Inspection",
             ], path: "Sources/Tools/Diagnosis"),
         .target(
             name: "Documents",
-            dependencies: ["Addressing", "LeaseLedger", "LeaseStore", "ControlAPI", "POSIX", "Formats"],
+            dependencies: ["POSIX", "Addressing", "LeaseLedger", "Formats", "LeaseStore", "ControlAPI"],
             path: "Sources/Tools/Documents"),
         .target(name: "Terminal", dependencies: ["POSIX", "Formats"], path: "Sources/Tools/Terminal"),
         .target(
@@ -167,18 +167,18 @@ let package = Package(
         .target(
             name: "NameService",
             dependencies: [
-                "Inspection", "POSIX", "Addressing", "Formats", "Netlink", "Dataplane", "StateFiles", "ControlAPI",
+                "POSIX", "Addressing", "Formats", "Netlink", "Dataplane", "StateFiles", "ControlAPI", "Inspection",
                 "Terminal",
             ], path: "Sources/Tools/NameService"),
         .executableTarget(
             name: "leasectl",
             dependencies: [
-                "ControlAPI", "LeaseStore", "LeaseLedger", "Addressing", "Netlink", "Dataplane", "Inspection",
-                "Diagnosis", "Documents", "POSIX", "Formats", "Problems", "Health", "NameService", "StateFiles",
-                "Terminal", "Runtimes", "Alerts", argumentParser,
+                "POSIX", "Addressing", "LeaseLedger", "Formats", "LeaseStore", "Netlink", "Dataplane", "StateFiles",
+                "Problems", "ControlAPI", "Health", "Inspection", "Diagnosis", "Documents", "Terminal", "Runtimes",
+                "Alerts", "NameService", argumentParser,
             ], path: "Sources/Tools/leasectl"),
         .target(
-            name: "WebView", dependencies: ["ControlAPI", "Addressing", "Formats", "Problems", "Health"],
+            name: "WebView", dependencies: ["Addressing", "Formats", "Problems", "ControlAPI", "Health"],
             path: "Sources/Tools/WebView",
             resources: ["felt.css", "felt.js", "felt.svg"].map { .embedInCode("Assets/\($0)") }),
         .executableTarget(
@@ -279,7 +279,7 @@ let package = Package(
             name: "IntegrationTests",
             dependencies: [
                 "Addressing", "LeaseLedger", "LeaseStore", "Gossip", "Agent", "POSIX", "CLinux", "ControlAPI",
-                "TestSupport", "Formats", "Problems", "StateFiles", "Keys", "Settings",
+                "TestSupport", "Formats", "Problems", "StateFiles", "Keys", "Settings", "Inspection",
             ],
             path: "Integration",
             exclude: [
@@ -293,7 +293,7 @@ let package = Package(
 
 let fuzzed: [Target.Dependency] = [
     "Agent", "Addressing", "ControlAPI", "Documents", "Gossip", "Access", "Paths", "Names", "LeaseLedger", "LeaseStore",
-    "Netlink", "CSQLite", "Routing",
+    "Netlink", "CSQLite", "Routing", "Formats", "Keys", "Settings", "NameService",
 ]
 
 // libFuzzer's driver is linked, and the code instrumented, only for `make fuzz`. Without the address sanitizer it

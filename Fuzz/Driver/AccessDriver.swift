@@ -35,14 +35,14 @@ enum AccessDriver {
         }
         guard let roster = try? Roster(encoded: bytes[...]) else { return }
         precondition((try? Roster(encoded: roster.encoded[...])) == roster)
-        let keeper = keeper(roster)
+        let tracker = tracker(roster)
         let changes: [AccessChange] = [
             .remove(peer), .approve(peer), .recover(recoverySeed: key, removing: peer), .disallow(.everything),
             .allow(AllowRule(from: .all, to: .machine(own), services: [.icmp])),
         ]
         for change in changes {
-            guard let next = try? keeper.draft(change, RecordTable()) else { continue }
-            precondition(keeper.signed.map { $0.stamp < next.stamp } == true)
+            guard let next = try? tracker.draft(change, RecordTable()) else { continue }
+            precondition(tracker.signed.map { $0.stamp < next.stamp } == true)
         }
     }
 
@@ -51,15 +51,15 @@ enum AccessDriver {
         guard let datagram = try? Datagram(decoding: Datagram(header: header, messages: []).encoded() + bytes) else {
             return
         }
-        var (keeper, now) = (keeper(sample), Instant.zero)
-        let situation = AccessKeeper.Situation(
+        var (tracker, now) = (tracker(sample), Instant.zero)
+        let situation = AccessTracker.Situation(
             table: RecordTable(), time: .zero, isSynchronised: true, hasMajority: true)
         for case .door(let message) in datagram.messages {
-            let before = keeper.signed?.stamp
+            let before = tracker.signed?.stamp
             now = now + .milliseconds(100)
-            _ = keeper.handle(.message(message, from: FuzzRecords.endpoint(of: 2)), situation, at: now)
-            _ = keeper.handle(.saved(succeeded: true), situation, at: now)
-            guard let before, let after = keeper.signed?.stamp else { preconditionFailure("the roster is gone") }
+            _ = tracker.handle(.message(message, from: FuzzRecords.endpoint(of: 2)), situation, at: now)
+            _ = tracker.handle(.saved(succeeded: true), situation, at: now)
+            guard let before, let after = tracker.signed?.stamp else { preconditionFailure("the roster is gone") }
             precondition(before <= after && before.anchor == after.anchor)
         }
     }
@@ -71,11 +71,11 @@ enum AccessDriver {
         return state
     }
 
-    private static func keeper(_ roster: Roster) -> AccessKeeper {
+    private static func tracker(_ roster: Roster) -> AccessTracker {
         let identity = LeaseLedger.Identity(clusterID: 1, nodeID: own, publicKey: key, runNonce: 1) { _ in
             FuzzRecords.signature
         }
-        return AccessKeeper(identity: identity, name: "n1", crypto: Credulous(), stored: state(roster))
+        return AccessTracker(identity: identity, name: "n1", crypto: Credulous(), stored: state(roster))
     }
 
     private static var sample: Roster {

@@ -1,3 +1,4 @@
+internal import Inspection
 import Testing
 
 /// A project of the real Compose. Its services run busybox unless the test says otherwise.

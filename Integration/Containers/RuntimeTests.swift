@@ -1,4 +1,6 @@
 internal import Addressing
+internal import ControlAPI
+internal import Inspection
 internal import TestNeeds
 import Testing
 

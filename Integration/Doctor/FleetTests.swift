@@ -1,6 +1,7 @@
 internal import Addressing
 internal import ControlAPI
 internal import Glibc
+internal import Problems
 import Testing
 
 extension Node {

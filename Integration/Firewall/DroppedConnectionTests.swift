@@ -1,4 +1,5 @@
 internal import Addressing
+internal import ControlAPI
 internal import Problems
 import Testing
 

@@ -1,3 +1,5 @@
+internal import ControlAPI
+internal import Problems
 import Testing
 
 extension Integration {

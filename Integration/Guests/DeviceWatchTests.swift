@@ -1,3 +1,4 @@
+internal import ControlAPI
 import Testing
 
 extension Integration {

@@ -1,5 +1,6 @@
 internal import Agent
 internal import ControlAPI
+internal import LeaseStore
 internal import Settings
 import Testing
 
@@ -89,6 +90,7 @@ extension Integration {
             let files = Set(folderNames(lab.nodes[0].stateFolder))
             #expect(files.contains("identity"))
             #expect(files.subtracting(listed) == [])
+            #expect(Set(StateDirectory.File.allCases.map(\.rawValue)).subtracting(listed) == [])
         }
 
         /// A cell names its constant in a comment: `64 KiB <!-- FILE.CONSTANT -->`.

@@ -1,5 +1,6 @@
 internal import ControlAPI
 internal import Glibc
+internal import Problems
 internal import TestNeeds
 import Testing
 

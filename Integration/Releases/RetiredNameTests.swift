@@ -1,3 +1,4 @@
+internal import Problems
 import Testing
 
 extension Integration {

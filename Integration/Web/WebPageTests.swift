@@ -1,4 +1,5 @@
 internal import ControlAPI
+internal import Formats
 internal import TestNeeds
 internal import TestSupport
 import Testing

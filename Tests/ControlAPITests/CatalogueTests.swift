@@ -9,7 +9,7 @@ import Testing
     }
 
     @Test func `each declaration is listed, under a name of its own`() throws {
-        let source = try read("Sources/Daemon/ControlAPI/Problems/Catalogue.swift")
+        let source = try read("Sources/Daemon/Problems/Catalogue.swift")
         #expect(source.ranges(of: " = Problem(").count == Set(Problem.all.map(\.name)).count)
         #expect(Set(Problem.all).count == Problem.all.count)
     }

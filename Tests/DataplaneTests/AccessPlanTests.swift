@@ -56,11 +56,11 @@ import Testing
         let rules = try (1...250).map { try rule(.machine(NodeID(bits: UInt128($0))), "tcp/\($0)", "udp", "icmp") }
         let table = AccessRules(try plan(rules, manyPeers(251), node), node, probePort: 8_473)
         try inPrivateNamespace {
-            var keeper = AccessTableKeeper(instance: .unnamed)
-            #expect(try keeper.keep(table, on: Interfaces()))
-            #expect(try !keeper.keep(table, on: Interfaces()))
-            try FirewallCommand.apply(keeper.bootScript)
-            #expect(try keeper.keep(table, on: Interfaces()))
+            var driver = AccessTableDriver(instance: .unnamed)
+            #expect(try driver.keep(table, on: Interfaces()))
+            #expect(try !driver.keep(table, on: Interfaces()))
+            try FirewallCommand.apply(driver.bootScript)
+            #expect(try driver.keep(table, on: Interfaces()))
         }
     }
 
@@ -68,11 +68,11 @@ import Testing
     func `the barrier is written once, and only its own network's cleanup removes it`() throws {
         let table = AccessRules(try plan([], []), try configuration(), probePort: 8_473)
         try inPrivateNamespace {
-            for _ in 0..<2 { try AccessTableKeeper(instance: .unnamed).close(table, on: Interfaces(exits: ["eth0"])) }
+            for _ in 0..<2 { try AccessTableDriver(instance: .unnamed).close(table, on: Interfaces(exits: ["eth0"])) }
             #expect(try shell("nft list ruleset").ranges(of: " drop").count == 2)
-            #expect(try FirewallKeeper.clean(block("10.245.0.0/16"), of: .unnamed).isEmpty)
-            #expect(try FirewallKeeper.clean(nil, of: Instance(parsing: "access")).isEmpty)
-            #expect(try FirewallKeeper.clean(nil, of: .unnamed).count == 1)
+            #expect(try FirewallDriver.clean(block("10.245.0.0/16"), of: .unnamed).isEmpty)
+            #expect(try FirewallDriver.clean(nil, of: Instance(parsing: "access")).isEmpty)
+            #expect(try FirewallDriver.clean(nil, of: .unnamed).count == 1)
             #expect(try shell("nft list ruleset").isEmpty)
         }
     }

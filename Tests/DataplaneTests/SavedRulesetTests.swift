@@ -42,11 +42,11 @@ import Testing
         /// Writes the rules as a feltd does that has just started.
         func start(sharingChains: Bool) throws {
             let plan = try plan()
-            var keeper = FirewallKeeper(instance: .unnamed, members: members)
-            _ = try keeper.keep(plan, leavesUntracking: sharingChains)
+            var driver = FirewallDriver(instance: .unnamed, members: members)
+            _ = try driver.keep(plan, leavesUntracking: sharingChains)
             var names = NameDiversion(
                 input.configuration, suffix: "felt.internal", port: 8_475, underlay: input.underlay)
-            if let untracking = keeper.untracking {
+            if let untracking = driver.untracking {
                 names.untracking = untracking
                 names.counters = plan.counters
             }
@@ -168,7 +168,7 @@ import Testing
                 "iptables -P FORWARD DROP && iptables -A INPUT -p udp --dport 9 -m comment --comment mine -j DROP")
             let before = try shell("nft --handle list table ip filter")
             try Machine(.auto, network: "10.244.0.0/16").start(sharingChains: true)
-            _ = try FirewallKeeper.clean(block("10.244.0.0/16"), of: .unnamed)
+            _ = try FirewallDriver.clean(block("10.244.0.0/16"), of: .unnamed)
             #expect(try shell("nft --handle list table ip filter") == before)
         }
     }

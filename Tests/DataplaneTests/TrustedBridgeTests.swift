@@ -49,18 +49,18 @@ import Testing
             var plan = FirewallPlan(masquerades: false, runtimes: runtimes, keepsRuntimes: false)
             plan.filter = PacketFilter(try configuration(.vxlan))
             let bridges = TrustedBridges()
-            var keeper = FirewallKeeper(instance: .unnamed, bridges: bridges)
+            var driver = FirewallDriver(instance: .unnamed, bridges: bridges)
             func listed() throws -> [Substring] {
                 try shell("nft list set ip felt bridges").matches(of: /"(.*?)"/).map(\.1)
             }
-            #expect(try keeper.keep(plan))
+            #expect(try driver.keep(plan))
             try shell("ip link add docker0 type bridge && ip addr add 172.17.0.1/16 dev docker0")
             try bridges.update()
             #expect(try listed() == ["docker0"])
-            #expect(!keeper.isOutdated)
+            #expect(!driver.isOutdated)
 
             try shell("nft 'flush set ip felt bridges; add element ip felt bridges { eth0 }'")
-            #expect(try !keeper.keep(plan))
+            #expect(try !driver.keep(plan))
             #expect(try listed() == ["docker0"])
 
             try shell("ip link del docker0")

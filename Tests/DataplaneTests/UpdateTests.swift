@@ -107,7 +107,7 @@ import Testing
             let (own, sets) = (try configuration(), MemberSets())
             var rules = TrafficRules(network: try block("10.244.0.0/16"), ownSubnet: own.ownSubnet)
             rules.filter = PacketFilter(own)
-            var keeper = TrafficTableKeeper(instance: .unnamed, members: sets)
+            var keeper = TrafficTableDriver(instance: .unnamed, members: sets)
             _ = try keeper.keep(rules)
             var random = SplitMix64(seed: testSeed)
             var socket = try FirewallSocket(.v4)

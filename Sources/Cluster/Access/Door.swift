@@ -16,7 +16,7 @@ struct Door: Sendable {
 
     /// - Returns: the answer, which is nil for a forged knock, and the machine if it is refused.
     mutating func answer(
-        _ knock: Knock, from source: Endpoint, _ edition: Edition, _ situation: AccessKeeper.Situation, _ now: Instant
+        _ knock: Knock, from source: Endpoint, _ edition: Edition, _ situation: AccessTracker.Situation, _ now: Instant
     ) -> (message: DoorMessage?, refused: WaitingMachine?) {
         guard crypto.verify(knock.signature, knock.signedBytes, knock.publicKey) else { return (nil, nil) }
         let (node, roster) = (crypto.nodeID(of: knock.publicKey), edition.roster)
@@ -40,7 +40,7 @@ struct Door: Sendable {
     /// Returns the machine whose knock another member has refused. Nil if the knock is forged, or if it would pass
     /// here.
     func refused(
-        _ report: KnockReport, by member: NodeID, _ roster: Roster, _ situation: AccessKeeper.Situation, _ now: Instant
+        _ report: KnockReport, by member: NodeID, _ roster: Roster, _ situation: AccessTracker.Situation, _ now: Instant
     ) -> WaitingMachine? {
         let (knock, heardAt) = (report.knock, now + .seconds(-Int64(report.ageSeconds)))
         guard crypto.verify(knock.signature, knock.signedBytes, knock.publicKey),
@@ -59,7 +59,8 @@ struct Door: Sendable {
 
     /// Returns the waiting room's entry for a refused knock. Nil if the machine is admitted.
     private func refused(
-        _ knock: Knock, from source: Endpoint, _ roster: Roster, _ situation: AccessKeeper.Situation, _ heardAt: Instant
+        _ knock: Knock, from source: Endpoint, _ roster: Roster, _ situation: AccessTracker.Situation,
+        _ heardAt: Instant
     ) -> WaitingMachine? {
         let node = crypto.nodeID(of: knock.publicKey)
         guard roster.machines[node] == nil else { return nil }
@@ -85,7 +86,7 @@ struct Door: Sendable {
     }
 
     private func refusalReason(
-        to node: NodeID, _ invitation: Roster.Invitation, _ roster: Roster, _ situation: AccessKeeper.Situation
+        to node: NodeID, _ invitation: Roster.Invitation, _ roster: Roster, _ situation: AccessTracker.Situation
     ) -> Refusal.Reason? {
         if let reason = Self.reason(for: invitation.state) { return reason }
         // Expiry and uses apply to newcomers only.

@@ -138,7 +138,7 @@ struct CommandRelay: Sendable {
     /// Returns the request in a message. Nil if it is meant for another instance of this node, or if it is a command in
     /// a managed cluster that the admin has not signed.
     static func request(
-        in message: GossipMessage, from sender: NodeID, to identity: LeaseLedger.Identity, _ access: AccessKeeper?
+        in message: GossipMessage, from sender: NodeID, to identity: LeaseLedger.Identity, _ access: AccessTracker?
     ) -> (request: PeerRequest, number: UInt64)? {
         switch message {
         case .request(let request, let number, let instance):

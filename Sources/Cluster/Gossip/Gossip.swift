@@ -72,7 +72,7 @@ package struct Gossip: Sendable {
     /// The lease ledger, borrowed rather than copied. Nil until the network settings are known.
     package var ledger: LeaseLedger? { _read { yield storage.parts.ledger } }
     /// The holder of the roster and the keys. Nil in a cluster without keys.
-    package var access: AccessKeeper? { _read { yield storage.parts.access } }
+    package var access: AccessTracker? { _read { yield storage.parts.access } }
     package var isManaged: Bool { storage.parts.isManaged }
     package func documents(of kind: DocumentKind) -> [SignedDocument] {
         storage.parts.exchange.held.values.filter { $0.stamp.id.kind == kind }

@@ -38,7 +38,7 @@ package struct GossipConfiguration: Sendable {
     package var verifyRevocation: @Sendable (SignedRevocation) -> Bool
     package var verify: SignatureCheck = { _, _, _ in false }
     /// The holder of the roster and the keys. Nil in a cluster without keys.
-    package var access: AccessKeeper?
+    package var access: AccessTracker?
     /// The tunnels that this node offers with these settings.
     package var tunnels: @Sendable (NetworkSettings) -> [BackendData]
     package var hasSeeds: Bool

@@ -43,7 +43,7 @@ package enum GossipInput: Sendable {
     /// A document that was stored.
     case document(SignedDocument)
     /// A new version of the roster, or the result of `saveAccess`.
-    case access(AccessKeeper.Input)
+    case access(AccessTracker.Input)
     /// The daemon stops. Its lease stays.
     case leave
     case tick

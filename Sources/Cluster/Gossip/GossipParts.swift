@@ -12,7 +12,7 @@ internal import Paths
 /// - `LeaseLedger` decides who owns which subnet, `Broadcasts` spreads updates, and `TableSync` compares whole tables.
 /// - `BanReceipts` finds out which members hold a ban.
 /// - `CommandRelay` sends requests to single peers, and `DocumentExchange` spreads signed documents.
-/// - `AccessKeeper` holds a managed cluster's roster, and `RosterOffers` decides which machines are offered it.
+/// - `AccessTracker` holds a managed cluster's roster, and `RosterOffers` decides which machines are offered it.
 /// - `MeteredLinks` connects a metered node with its contact, and `UplinkBudget` limits the requests that cross its uplink.
 ///
 /// It holds hundreds of references, so the compiler must not copy it implicitly. No property has a default, so that
@@ -35,7 +35,7 @@ struct GossipParts: ~Copyable, Sendable {
     private(set) var exchange: DocumentExchange
     private var metered: MeteredLinks
     private(set) var budget: UplinkBudget
-    private(set) var access: AccessKeeper?
+    private(set) var access: AccessTracker?
     private var rosterOffers: RosterOffers
     private(set) var banReceipts: BanReceipts
 
@@ -591,8 +591,8 @@ struct GossipParts: ~Copyable, Sendable {
         }
     }
 
-    /// Passes an input to the keeper of the roster and carries out its effects.
-    private mutating func feedAccess(_ input: AccessKeeper.Input, _ now: Instant) {
+    /// Passes an input to the `AccessTracker` and carries out its effects.
+    private mutating func feedAccess(_ input: AccessTracker.Input, _ now: Instant) {
         let (previousKey, situation) = (access?.keys.first, accessSituation)
         for effect in access?.handle(input, situation, at: now) ?? [] {
             switch effect {
@@ -617,10 +617,10 @@ struct GossipParts: ~Copyable, Sendable {
         }
     }
 
-    private var accessSituation: AccessKeeper.Situation? {
+    private var accessSituation: AccessTracker.Situation? {
         guard let table = ledger?.table else { return nil }
         let isOnlyMachine = table.count == 1 && access?.roster?.machines.count == 1
-        return AccessKeeper.Situation(
+        return AccessTracker.Situation(
             table: table, time: clusterTime, isSynchronised: isSynchronised || isOnlyMachine,
             hasMajority: 2 * (detector.aliveCount + 1) > table.count)
     }

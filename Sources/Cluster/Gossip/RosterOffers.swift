@@ -12,7 +12,7 @@ struct RosterOffers: Sendable {
 
     /// Adds a member's endpoint, unless the member is alive and its record shows this node's roster.
     mutating func add(
-        _ node: NodeID, at endpoint: Endpoint, _ access: AccessKeeper?, _ ledger: LeaseLedger?,
+        _ node: NodeID, at endpoint: Endpoint, _ access: AccessTracker?, _ ledger: LeaseLedger?,
         _ detector: FailureDetector
     ) {
         let isHeardAlive = detector.members[node].map { $0.liveness == .alive && !$0.isAssumed } ?? false
@@ -22,7 +22,7 @@ struct RosterOffers: Sendable {
     /// Adds the members that are offered a new roster: all live members, or a few random members and this node's
     /// partners across a metered uplink.
     mutating func spread(
-        toAll: Bool, _ access: AccessKeeper?, _ ledger: LeaseLedger?, _ detector: inout FailureDetector,
+        toAll: Bool, _ access: AccessTracker?, _ ledger: LeaseLedger?, _ detector: inout FailureDetector,
         _ paths: PeerPaths, _ metered: MeteredLinks
     ) {
         let fanout = 4 + Int.bitWidth - (ledger?.live.count ?? 0).leadingZeroBitCount
@@ -36,7 +36,7 @@ struct RosterOffers: Sendable {
     /// Adds the destination of an outgoing datagram if its first message looks for a machine that may have another
     /// roster.
     mutating func note(
-        _ message: GossipMessage?, to endpoint: Endpoint, _ access: AccessKeeper?, _ ledger: LeaseLedger?,
+        _ message: GossipMessage?, to endpoint: Endpoint, _ access: AccessTracker?, _ ledger: LeaseLedger?,
         _ detector: FailureDetector
     ) {
         switch message {

@@ -12,7 +12,7 @@ struct DroppedNetworks {
 
     /// Returns nil if there are none. A network that has been removed since does not count.
     init?(in network: IPv4Block, of instance: Instance, links: [Link], _ socket: inout NetlinkSocket) {
-        let sources = FirewallKeeper.droppedSources(in: network, of: instance)
+        let sources = FirewallDriver.droppedSources(in: network, of: instance)
         guard !sources.isEmpty, let routes = try? socket.allRoutes(where: { $0.destination.prefixLength > 1 }) else {
             return nil
         }

@@ -2,7 +2,6 @@ internal import Addressing
 internal import Formats
 internal import Glibc
 package import POSIX
-internal import Problems
 
 /// A file of cluster keys: one key of 32 bytes a line, in base64. The first one seals, all of them open. Empty lines
 /// and lines that begin with # are ignored, with one exception: `# cluster ID` names the cluster, for keys that were

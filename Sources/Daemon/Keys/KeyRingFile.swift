@@ -1,6 +1,7 @@
+internal import Crypto
 internal import Glibc
 package import LeaseLedger
-package import LeaseStore
+internal import LeaseStore
 internal import POSIX
 
 /// <state-dir>/keys: the ring as this node last knew it, the cluster's identity, and the digest of the last --key-file.

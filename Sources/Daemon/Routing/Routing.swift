@@ -46,7 +46,7 @@ package struct Routing: Sendable {
     private var namePort: UInt16?
     private var namedAddresses: [String: Set<AnyIPAddress>]?
     private var sideInterfaces: [String] = []
-    @Indirect private var guestKeeper: GuestKeeper
+    @Indirect private var guestTracker: GuestTracker
     /// Whether no other network or program on this machine conflicts with the network's settings.
     private var isKernelFree = false
     /// The inputs from which `goal` was derived.
@@ -95,7 +95,7 @@ package struct Routing: Sendable {
         namePort = left.namePort
         namedAddresses = left.namedAddresses
         auditedAt = now
-        guestKeeper = GuestKeeper(left.guests, devices: left.devices, mark: options.firstRecord.guestMark)
+        guestTracker = GuestTracker(left.guests, devices: left.devices, mark: options.firstRecord.guestMark)
         hasChoiceOfUnderlay = attachment.hasChoice && !options.isBound
         names.set(options.firstRecord.publicName, of: nodeID, at: now)
         for change in left.link { _ = links.note(change, at: now) }
@@ -111,7 +111,7 @@ package struct Routing: Sendable {
             feedReconciler(.planChanged, moment)
         case .kernel(.reconciled(let outcome, let mayHaveMissed)): reconciled(outcome, mayHaveMissed, moment)
         case .kernel(.rulesKept(let report)):
-            guestKeeper.noteRules(report)
+            guestTracker.noteRules(report)
             probeMovedFlows(report, moment)
             feedReconciler(.rulesKept(report), moment)
         case .kernel(let input): feedReconciler(input, moment)
@@ -142,8 +142,8 @@ package struct Routing: Sendable {
             feedReconciler(.rulesChanged, moment)
         case .namedAddresses(let addresses): namedAddresses = addresses
         case .sideInterfaces(let names): sideInterfaces = names
-        case .deviceSightings(let sightings): carryOut(guestKeeper.note(sightings), moment)
-        case .guests(let file): carryOut(guestKeeper.read(file, mark: guestMark(gossip)), moment)
+        case .deviceSightings(let sightings): carryOut(guestTracker.note(sightings), moment)
+        case .guests(let file): carryOut(guestTracker.read(file, mark: guestMark(gossip)), moment)
         case .endLease(let lease):
             flannel.end([lease])
             flannelLeasesChanged()
@@ -220,10 +220,10 @@ package struct Routing: Sendable {
         return gossip.settings.map { IPv6Pool($0, clusterID: options.clusterID) }
     }
 
-    package var guests: Guests { guestKeeper.current }
-    package var devices: DeviceTracker { guestKeeper.devices }
+    package var guests: Guests { guestTracker.current }
+    package var devices: DeviceTracker { guestTracker.devices }
     /// Why the guests file cannot be read.
-    package var guestProblem: String? { guestKeeper.problem }
+    package var guestProblem: String? { guestTracker.problem }
 
     /// The mark of the guests' edition that this machine has published.
     package func guestMark(_ gossip: Gossip) -> UInt64 { gossip.ledger?.own.guestMark ?? options.firstRecord.guestMark }
@@ -239,7 +239,7 @@ package struct Routing: Sendable {
     package func servesGuests(_ gossip: Gossip) -> Bool {
         // While the subnet is undecided, the kernel keeps the rules of an earlier instance.
         guard gossip.holding != .undecided else { return false }
-        return guestPlan(gossip) == guestKeeper.guarded && guestKeeper.guarded == reconciler.report?.guests
+        return guestPlan(gossip) == guestTracker.guarded && guestTracker.guarded == reconciler.report?.guests
     }
 
     /// Whether containers' packets reach a peer. Nil if none travel between the two nodes.
@@ -302,7 +302,7 @@ package struct Routing: Sendable {
             sideInterfaces: sideInterfaces, framePort: framePort, namePort: namePort, namedAddresses: namedAddresses,
             guests: guests,
             followedDevices: devices.followedDevices,
-            guardedGuests: guestKeeper.guarded,
+            guardedGuests: guestTracker.guarded,
             flannelLeases: flannel.leases, flannelGateways: flannel.gateways, plainRoutes: lanes.states,
             routeMTUs: prober.routeMTUs, hasSeenNarrowPath: reconciler.hasSeenNarrowPath, isStopping: isStopping)
     }
@@ -414,7 +414,7 @@ package struct Routing: Sendable {
             default: break
             }
         }
-        if mayHaveNewMark { carryOut(guestKeeper.review(mark: guestMark(moment.gossip)), moment) }
+        if mayHaveNewMark { carryOut(guestTracker.review(mark: guestMark(moment.gossip)), moment) }
         let version = moment.gossip.ledger?.own.version
         let hasChangedQuietly = version != ownVersion || goal?.keepsUnknown != moment.gossip.mayLackPeers
         let scopes = hasChangedQuietly ? [.all] : batch.compactMap(\.concernedPeers)
@@ -486,7 +486,7 @@ package struct Routing: Sendable {
 
     // MARK: Guests
 
-    private mutating func carryOut(_ wanted: [GuestKeeper.Effect], _ moment: Moment) {
+    private mutating func carryOut(_ wanted: [GuestTracker.Effect], _ moment: Moment) {
         for effect in wanted {
             switch effect {
             case .publish(let edition): effects.append(.gossip(.ledger(.guests(edition))))

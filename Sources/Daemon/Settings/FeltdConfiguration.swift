@@ -1,6 +1,5 @@
 package import Addressing
 package import Dataplane
-internal import Formats
 package import Keys
 package import LeaseLedger
 internal import LeaseStore

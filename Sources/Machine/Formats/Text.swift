@@ -1,3 +1,5 @@
+internal import Addressing
+
 extension Unicode.Scalar {
     /// Control characters, and format characters such as those that reverse the direction of a line.
     var isUnsafeToShow: Bool {

@@ -6,7 +6,7 @@ package import Addressing
 package struct ValueError: Error, Hashable, Sendable, CustomStringConvertible {
     package let description: String
 
-    init(_ text: String, _ problem: String) { description = "\(quoted(text)) \(problem)" }
+    package init(_ text: String, _ problem: String) { description = "\(quoted(text)) \(problem)" }
 }
 
 extension StringProtocol {

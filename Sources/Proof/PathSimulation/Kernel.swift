@@ -55,7 +55,7 @@ struct Kernel {
         }
     }
 
-    /// Updates WireGuard's peers. As in the real keeper, a peer with a session keeps its endpoint unless the new
+    /// Updates WireGuard's peers. As in the real driver, a peer with a session keeps its endpoint unless the new
     /// endpoint is proven.
     private mutating func keepSessions(of desired: DesiredState, _ now: Instant) {
         var kept: [[UInt8]: Session] = [:]

@@ -86,7 +86,7 @@ extension SimulatedCluster {
         configuration.storedPaths = node.disk.paths
         configuration.movedPorts = node.disk.movedPorts
         if hasDoors {
-            configuration.access = AccessKeeper(
+            configuration.access = AccessTracker(
                 identity: identity, name: own.name, crypto: ModelCryptography(identity, mutant: mutant),
                 stored: node.disk.access)
             if node.disk.access != nil { configuration.founding = .never }

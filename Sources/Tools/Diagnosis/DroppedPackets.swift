@@ -17,7 +17,7 @@ package struct DroppedPackets: Encodable, Sendable {
     }
 
     static func all(in network: IPv4Block, for shell: OperatorShell, isManaged: Bool) -> [DroppedPackets] {
-        let counts = (try? FirewallKeeper.drops(in: network, of: shell.instance)) ?? [:]
+        let counts = (try? FirewallDriver.drops(in: network, of: shell.instance)) ?? [:]
         return PacketFilter.Drop.allCases.compactMap { reason in
             guard let packets = counts[reason], packets > 0 else { return nil }
             let allowing = "start feltd with --allow-from CIDR, which opens all containers here to those addresses"

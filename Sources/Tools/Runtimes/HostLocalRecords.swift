@@ -1,6 +1,5 @@
 internal import Addressing
 package import ControlAPI
-internal import Diagnosis
 internal import Glibc
 package import POSIX
 internal import StateFiles

@@ -197,7 +197,7 @@ struct Cleanup: ParsableCommand {
         let found = try driver.leftovers(of: ownership)
         let network = settings?.pool.network
         let devices = found.compactMap { if case .deleteLink(_, let name) = $0 { name } else { nil } }
-        let rules = try FirewallKeeper.clean(
+        let rules = try FirewallDriver.clean(
             network, ipv6Network: ownership.ipv6Network, of: options.instance, devices: devices, dryRun: true)
         var rows = found.map(removal)
         rows += rules.map { Removal(kind: "firewall", object: $0, staysForFlannel: forFlannel ? false : nil) }
@@ -210,7 +210,7 @@ struct Cleanup: ParsableCommand {
                     : driver.cleanup(ownership).failures
                 IPv6Role(path: StateDirectory(ofDatabase: options.database)[.noIPv6Router]).end(
                     in: ownership.ipv6Network)
-                _ = try FirewallKeeper.clean(
+                _ = try FirewallDriver.clean(
                     network, ipv6Network: ownership.ipv6Network, of: options.instance, devices: devices)
                 BootRules(path: StateDirectory(ofDatabase: options.database)[.bootRules]).remove()
                 NameFiles(runDirectory: options.daemon.runDirectory).removeHosts()

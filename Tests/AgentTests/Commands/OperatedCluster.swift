@@ -77,8 +77,8 @@ final class OperatedCluster {
         var setup = ClusterView.Setup(configuration: configuration, clusterID: 1, firstRecord: record)
         setup.cryptography = ModelCryptography(node.identity)
         return ClusterView(
-            setup: setup, gossip: gossip, keyKeeper: KeyKeeper(file: keyRing, randomSeed: 1),
-            storeKeeper: StoreKeeper(own: OwnState(nodeID: id(index))), routing: routing,
+            setup: setup, gossip: gossip, keyTracker: KeyTracker(file: keyRing, randomSeed: 1),
+            storeScheduler: StoreScheduler(own: OwnState(nodeID: id(index))), routing: routing,
             readings: readings, now: simulation.now)
     }
 

@@ -7,24 +7,24 @@ import Testing
 
 @Suite struct RosterTests {
     private let identity = ModelCryptography.identity(NodeID(bits: 1))
-    private let situation = AccessKeeper.Situation(
+    private let situation = AccessTracker.Situation(
         table: RecordTable(), time: .zero, isSynchronised: true, hasMajority: true)
-    private var keeper: AccessKeeper
+    private var tracker: AccessTracker
 
     init() throws {
-        keeper = AccessKeeper(identity: identity, name: "hq", crypto: ModelCryptography(identity), stored: nil)
+        tracker = AccessTracker(identity: identity, name: "hq", crypto: ModelCryptography(identity), stored: nil)
         try change(.enable(recoverySeed: SimulatedCluster.recoverySeed))
     }
 
     private mutating func change(_ change: AccessChange, isSaved: Bool = true) throws {
-        guard let edition = try keeper.draft(change, RecordTable()) else { return }
-        for input in [.propose(edition), .saved(succeeded: isSaved)] as [AccessKeeper.Input] {
-            _ = keeper.handle(input, situation, at: .zero)
+        guard let edition = try tracker.draft(change, RecordTable()) else { return }
+        for input in [.propose(edition), .saved(succeeded: isSaved)] as [AccessTracker.Input] {
+            _ = tracker.handle(input, situation, at: .zero)
         }
     }
 
     private mutating func answers(to message: DoorMessage, from host: UInt32) -> [DoorMessage] {
-        keeper.handle(
+        tracker.handle(
             .message(message, from: Endpoint(address: .v4(IPv4Address(bits: host)), port: 1)), situation, at: .zero
         )
         .compactMap { if case .send(let answer, _) = $0 { answer } else { nil } }
@@ -50,9 +50,9 @@ import Testing
     }
 
     @Test mutating func `a change that the disk refuses is not published`() throws {
-        let before = (keeper.signed, keeper.keys)
+        let before = (tracker.signed, tracker.keys)
         try change(.remove(NodeID(bits: 2)), isSaved: false)
-        #expect(keeper.signed == before.0 && keeper.keys == before.1)
+        #expect(tracker.signed == before.0 && tracker.keys == before.1)
     }
 
     @Test mutating func `a service is removed wherever it was added`() throws {
@@ -61,8 +61,8 @@ import Testing
         }
         for added in [rule(.tcp(80...80), .icmp), rule(.icmp, .udp(53...53)), rule(.icmp)] { try change(.allow(added)) }
         try change(.disallow(rule(.icmp, .udp(53...53))))
-        #expect(keeper.roster?.rules == [.everything, rule(.tcp(80...80))])
-        let unchanged = keeper
+        #expect(tracker.roster?.rules == [.everything, rule(.tcp(80...80))])
+        let unchanged = tracker
         for missing in [rule(), rule(.icmp)] {
             #expect(throws: AccessError.noSuchRule) { try unchanged.draft(.disallow(missing), RecordTable()) }
         }
@@ -72,7 +72,7 @@ import Testing
     func `a wrong service is refused`(text: String) { #expect(AllowRule.Service(parsing: text) == nil) }
 
     @Test func `fields of a later release are kept, and its rules allow nothing`() throws {
-        let roster = try #require(keeper.roster)
+        let roster = try #require(tracker.roster)
         // An unknown tag, a rule with an unknown party, and a rule with a further condition.
         let bytes = roster.encoded + [99, 0, 1, 7] + [4, 0, 3, 9, 0, 0] + [4, 0, 4, 0, 0, 0, 1]
         let later = try Roster(encoded: bytes[...])
@@ -96,7 +96,7 @@ import Testing
                 key: ModelCryptography.seed(UInt64(number)), expires: time + .seconds(86_400))
             try change(.invite(invitation, at: time))
         }
-        let open = try #require(keeper.roster).invitations.filter { $0.state == .open }
+        let open = try #require(tracker.roster).invitations.filter { $0.state == .open }
         #expect(open.count { !$0.hasExpired(at: ClusterTime(seconds: 2_880 * 1_800)) } == 48)
         #expect(open.count < 200)
     }
@@ -108,15 +108,15 @@ import Testing
             try change(step)
         }
         try change(.approve(nodes[0], undoingRemoval: true))
-        #expect(keeper.roster?.rules == [.everything])
+        #expect(tracker.roster?.rules == [.everything])
         try change(.approve(nodes[1], undoingRemoval: true))
-        #expect(keeper.roster?.rules == [.everything, rule])
+        #expect(tracker.roster?.rules == [.everything, rule])
     }
 
     @Test func `a listed machine keeps its subnet after its record has expired`() throws {
         let pool = try SubnetPool(network: IPv4Block(parsing: "10.0.0.0/22"), subnetLength: 24)
         let (newcomer, subnets) = (ModelCryptography.identity(NodeID(bits: 99)), (0..<pool.count).map(pool.subnet))
-        var roster = try #require(keeper.roster)
+        var roster = try #require(tracker.roster)
         roster.machines[newcomer.nodeID] = Roster.Machine(name: "newcomer")
         for (number, subnet) in subnets.enumerated() {
             roster.machines[NodeID(bits: UInt128(10 + number)), default: Roster.Machine(name: "")].subnet = subnet
@@ -139,7 +139,7 @@ import Testing
 
     @Test func `a stolen admin that fills the roster to the last byte does not prevent its removal`() throws {
         let heir = ModelCryptography.identity(NodeID(bits: 2))
-        var roster = try #require(keeper.roster)
+        var roster = try #require(tracker.roster)
         roster.machines[heir.nodeID] = Roster.Machine(name: "heir")
         roster.machines[identity.nodeID]?.endpoints = [Endpoint(address: .v4(IPv4Address(bits: 1)), port: 1)]
         roster.earlierEdits = (1 << 31) - 1
@@ -147,11 +147,11 @@ import Testing
         roster.rules += [AllowRule](repeating: .everything, count: room() / 6 - 2)
         let padding = String(repeating: "x", count: room())
         roster.machines[heir.nodeID]?.name += padding
-        var state = AccessState(anchor: try #require(keeper.anchor))
+        var state = AccessState(anchor: try #require(tracker.anchor))
         state.signedRoster = SignedRoster(roster, ModelCryptography(identity), sign: identity.sign).bytes
-        state.keys = keeper.keys
+        state.keys = tracker.keys
         #expect(state.signedRoster.count == Roster.maxBytes)
-        let member = AccessKeeper(identity: heir, name: "heir", crypto: ModelCryptography(heir), stored: state)
+        let member = AccessTracker(identity: heir, name: "heir", crypto: ModelCryptography(heir), stored: state)
         let recovery = AccessChange.recover(recoverySeed: SimulatedCluster.recoverySeed, removing: identity.nodeID)
         #expect(try member.draft(recovery, RecordTable())?.roster.hasRemoved(identity.nodeID) == true)
     }

@@ -11,18 +11,18 @@ internal import POSIX
 internal import Routing
 internal import Settings
 
-/// Carries out the effects of the `AccessKeeper`.
+/// Carries out the effects of the `AccessTracker`.
 extension Daemon {
-    /// Switches the transport to the roster's keys. From the first call on, the `KeyKeeper` only holds the door key,
+    /// Switches the transport to the roster's keys. From the first call on, the `KeyTracker` only holds the door key,
     /// and passes it to members that have missed the open cluster's last rotation.
     func useRosterKeys() {
-        guard let file = keyKeeper.file, let keys = gossip.access?.keys else { return }
-        keyKeeper = KeyKeeper(file: file, randomSeed: 0)
+        guard let file = keyTracker.file, let keys = gossip.access?.keys else { return }
+        keyTracker = KeyTracker(file: file, randomSeed: 0)
         context.transport.use(DatagramSealer(keys: keys, open: file.state))
     }
 
     func save(_ state: AccessState) {
-        guard var file = keyKeeper.file else { return }
+        guard var file = keyTracker.file else { return }
         file.access = state
         let (store, bytes) = (context.store, file.encoded)
         let directory = context.configuration.stateDirectory
@@ -39,8 +39,8 @@ extension Daemon {
     private func savedAccess(problem: String?) {
         rosterProposal.take()?.resume(returning: problem == nil)
         feedGossip(.access(.saved(succeeded: problem == nil)))
-        if let problem { return feedStoreKeeper(.failed(problem: problem)) }
-        feedStoreKeeper(.keysWritten)
+        if let problem { return feedStoreScheduler(.failed(problem: problem)) }
+        feedStoreScheduler(.keysWritten)
         showKeys()
         eraseInvitation()
     }
@@ -56,7 +56,7 @@ extension Daemon {
         guard let time = gossip.ledger?.time(at: clock.now),
             gossip.access?.roster?.invitations.contains(where: { $0.state == .open && $0.expires != nil }) == true
         else { return }
-        var own = storeKeeper.own
+        var own = storeScheduler.own
         own.clusterTime = time
         try? await context.store.commitOwn(own)
     }

@@ -7,14 +7,14 @@ internal import POSIX
 internal import Paths
 internal import Routing
 
-/// Carries out the effects of the `AddressKeeper`.
+/// Carries out the effects of the `AddressTracker`.
 extension Daemon {
-    func feedAddresses(_ input: AddressKeeper.Input) {
+    func feedAddresses(_ input: AddressTracker.Input) {
         for effect in addresses.handle(input, gossip, at: clock.now) { carryOut(effect) }
         arm()
     }
 
-    private func carryOut(_ effect: AddressKeeper.Effect) {
+    private func carryOut(_ effect: AddressTracker.Effect) {
         switch effect {
         case .use(let sources, let lans):
             context.transport.publish(sources)

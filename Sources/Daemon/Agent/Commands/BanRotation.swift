@@ -17,7 +17,7 @@ struct BanRotation: Sendable {
     let generated: ClusterKey
 
     func start(_ view: ClusterView) -> Decision<BanInfo> {
-        guard let ring = view.keyKeeper.state else { return Decision(info) }
+        guard let ring = view.keyTracker.state else { return Decision(info) }
         if ring.hasMark(finishedMark) {
             return Decision(report(.init(key: "\(ring.sealingID)", changed: false, finished: true, waitingFor: [])))
         }
@@ -35,7 +35,7 @@ struct BanRotation: Sendable {
     }
 
     private func rotate(_ view: ClusterView) throws -> Decision<BanInfo> {
-        guard var ring = view.keyKeeper.state else { return Decision(info) }
+        guard var ring = view.keyTracker.state else { return Decision(info) }
         let informed = view.gossip.holders(ofBanOf: banned).filter(view.gossip.isLive)
         let isProvisional = peers(view).contains { !informed.contains($0.nodeID) }
         if isProvisional, ring.hasMark(provisionalMark(of: ring.sealingID, view)) {
@@ -72,7 +72,7 @@ struct BanRotation: Sendable {
             if names.isEmpty, ring.ids == [key] { ring.addMark(finishedMark) }
         }
         return Decision(effects: [retire, .awaitKeys(informed)]) { view in
-            let ring = view.keyKeeper.state
+            let ring = view.keyTracker.state
             let rotation = BanInfo.Rotation(
                 key: ring?.sealingID.description, changed: ring?.sealingID == generated.id,
                 finished: ring?.hasMark(finishedMark) == true, waitingFor: ring?.sealingID == key ? names : [])

@@ -12,9 +12,9 @@ internal import Settings
 extension ClusterView {
     var roster: Roster? { gossip.access?.roster }
 
-    /// The roster's keys in a managed cluster, and otherwise the `KeyKeeper`'s. Nil for an insecure cluster.
+    /// The roster's keys in a managed cluster, and otherwise the `KeyTracker`'s. Nil for an insecure cluster.
     var keysInUse: KeyRingState? {
-        KeyRingState(keys: gossip.access?.keys) ?? keyKeeper.state
+        KeyRingState(keys: gossip.access?.keys) ?? keyTracker.state
     }
 
     func rosterName(of node: NodeID) -> String? {

@@ -28,8 +28,8 @@ extension ClusterView {
         // The sealing key becomes the door key, by which all members return. An absent member gets it under its own key.
         func findsDoor(_ record: NodeRecord) -> Bool {
             let key = record.security?.keyIDs.first.map(KeyID.init(bits:))
-            if key == keyKeeper.state?.sealingID { return true }
-            guard let key, let ring = keyKeeper.state, !gossip.isLive(record.nodeID) else { return false }
+            if key == keyTracker.state?.sealingID { return true }
+            guard let key, let ring = keyTracker.state, !gossip.isLive(record.nodeID) else { return false }
             return ring.isOutdated(key) && !ring.wasRemoved(key)
         }
         if let behind = names(where: { !findsDoor($0) }) {
@@ -40,7 +40,7 @@ extension ClusterView {
 
     /// - Parameter seed: the invitation's. Nil for the recovery line.
     func token(withSeed seed: [UInt8]?) -> JoinToken? {
-        guard let door = keyKeeper.state?.ring.sealing, let anchor = gossip.access?.anchor else { return nil }
+        guard let door = keyTracker.state?.ring.sealing, let anchor = gossip.access?.anchor else { return nil }
         var token = self.token(with: door)
         token.invitation = JoinToken.Invitation(anchor: anchor, seed: seed)
         return token

@@ -56,8 +56,8 @@ struct ClusterView: Sendable {
 
     let setup: Setup
     let gossip: Gossip
-    let keyKeeper: KeyKeeper
-    let storeKeeper: StoreKeeper
+    let keyTracker: KeyTracker
+    let storeScheduler: StoreScheduler
     let routing: Routing
     let readings: Readings
     var claimAges = ClaimAges()
@@ -101,7 +101,7 @@ struct ClusterView: Sendable {
         get throws(ControlError) {
             guard let ledger = gossip.ledger else {
                 let reason =
-                    storeKeeper.problem.map {
+                    storeScheduler.problem.map {
                         "this node waits until it can write to its disk: \($0); \(Self.deadDiskAdvice(for: nodeID))"
                     }
                     ?? "this node has not joined its cluster yet; try again in a few seconds"
@@ -296,7 +296,7 @@ struct ClusterView: Sendable {
         var counters = Dictionary(
             uniqueKeysWithValues: GossipCounter.allCases.map { ($0.rawValue, gossip.counters[$0] ?? 0) })
         counters.merge(readings.counters) { $1 }
-        counters["datagramsOutdatedStranger"] = keyKeeper.outdatedUnknown
+        counters["datagramsOutdatedStranger"] = keyTracker.outdatedUnknown
         var status = StatusInfo(
             cluster: setup.clusterID.hexadecimal, node: name(of: gossip.nodeID), nodeID: gossip.nodeID.identifier,
             ready: routing.isReady(gossip) && ledger?.isBanned != true,
@@ -311,7 +311,7 @@ struct ClusterView: Sendable {
                 ipv6Subnet: ledger?.heldClaim.flatMap { usableIPv6Pool?.subnet(beside: $0.subnet) }),
             dataplane: dataplane,
             store: StatusInfo.Store(
-                path: setup.storePath, writes: readings.storeWrites, problem: storeKeeper.problem,
+                path: setup.storePath, writes: readings.storeWrites, problem: storeScheduler.problem,
                 writingSeconds: readings.storeWritingSeconds),
             gossip: counters, keys: keyRing, seeds: setup.seeds,
             banned: ledger?.table.banned.keys.map { name(of: $0) }.sorted(),

@@ -18,7 +18,7 @@ struct KeyOperations: Sendable {
                 TokenInfo(token: result.token ?? "")
             }
         }
-        guard let key = view.keyKeeper.state?.ring.sealing else {
+        guard let key = view.keyTracker.state?.ring.sealing else {
             throw ControlError(.conflict, "the cluster is not encrypted (--insecure): there is no key to pass on")
         }
         return Decision(TokenInfo(token: view.token(with: key).text))
@@ -36,7 +36,7 @@ struct KeyOperations: Sendable {
         guard !view.gossip.isManaged else {
             throw ControlError(.conflict, "a managed cluster admits no machine by a key file; use: leasectl invite")
         }
-        guard let key = view.keyKeeper.state?.ring.sealing else {
+        guard let key = view.keyTracker.state?.ring.sealing else {
             throw ControlError(.conflict, "the cluster is not encrypted (--insecure): it has no keys")
         }
         return KeyFileInfo(id: "\(key.id)", text: "# cluster \(view.setup.clusterID.hexadecimal)\n\(key.base64)\n")
@@ -95,12 +95,12 @@ struct KeyOperations: Sendable {
                 try KeyOperations(view: view).list()
             }
         }
-        if dryRun == true, var copy = view.keyKeeper.state { try edit(&copy) }
+        if dryRun == true, var copy = view.keyTracker.state { try edit(&copy) }
         // A repeated command finds nothing to edit, although the first one may still wait for the disk.
         let stored = CommandEffect.awaitStored(on: view.nodeID) { view in
-            guard var ring = view.keyKeeper.state else { return true }
+            guard var ring = view.keyTracker.state else { return true }
             try? edit(&ring)
-            return ring == view.keyKeeper.state
+            return ring == view.keyTracker.state
         }
         return Decision(effects: dryRun == true ? [] : [.changeKeys(edit), stored]) {
             Decision(try KeyOperations(view: $0).list())
@@ -141,7 +141,7 @@ extension ClusterView {
         let info = BanInfo(
             node: member?.node ?? nodeID.short, nodeID: nodeID.identifier, subnet: claim?.subnet,
             liveness: member?.liveness ?? .unreachable, alreadyBanned: wasBanned, dryRun: dryRun == true,
-            advice: keyKeeper.state == nil
+            advice: keyTracker.state == nil
                 ? "the cluster has no key: the machine can come back under a new identity" : "")
         return (claim, info)
     }

@@ -235,11 +235,11 @@ extension CommandEffect {
 extension ClusterView {
     /// The effects that issue a revocation or a ban, and wait until this node's disk has it.
     func revoking(_ input: LedgerInput) -> [CommandEffect] {
-        [.ledger(input), .awaitStored(on: nodeID) { $0.storeKeeper.batch.revocations.isEmpty }]
+        [.ledger(input), .awaitStored(on: nodeID) { $0.storeScheduler.batch.revocations.isEmpty }]
     }
 
     func notStored(on node: NodeID) -> ControlError {
-        let problem = node == nodeID ? storeKeeper.problem : nil
+        let problem = node == nodeID ? storeScheduler.problem : nil
         let fault = problem.map { "cannot store the change (\($0))" } ?? "has not confirmed that it stored the change"
         return ControlError(
             problem == nil ? .timedOut : .unhealthy,

@@ -116,7 +116,7 @@ struct ControlHandlers: Sendable {
     /// The journal, including events that are not on the disk yet. Oldest first.
     private func events(_ selection: EventSelection) async throws -> [EventInfo] {
         let written = try await daemon.context.store.events()
-        let unwritten = await daemon.storeKeeper.events
+        let unwritten = await daemon.storeScheduler.events
         return JournalClock.now.events(written, unwritten: unwritten).filter(selection.includes)
     }
 

@@ -1,7 +1,6 @@
 package import ControlAPI
 internal import Glibc
 internal import POSIX
-internal import Problems
 internal import Synchronization
 
 /// Serves the control socket (JSON lines). Each client has a thread of its own, which works on one request after the

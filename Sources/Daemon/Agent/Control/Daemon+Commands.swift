@@ -127,7 +127,7 @@ extension Daemon {
                 feedGossip(.access(.propose(edition)))
             }
             guard isSaved else {
-                let problem = storeKeeper.problem ?? "the disk refuses the roster"
+                let problem = storeScheduler.problem ?? "the disk refuses the roster"
                 throw ControlError(.failed, "nothing has changed: \(problem)")
             }
         case .awaitRoster(let version):

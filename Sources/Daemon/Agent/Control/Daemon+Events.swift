@@ -56,7 +56,7 @@ extension Daemon {
             "\(name(of: peer)) has this node's VTEP MAC address \(shared) too (a copied disk?); this node takes \(fresh)"
         log.warning(message, id: "vtep-address-shared", ["node": "\(peer)"])
         publish(.addressChanged, message: message)
-        feedStoreKeeper(.vtepMAC(fresh))
+        feedStoreScheduler(.vtepMAC(fresh))
     }
 
     private func notify(_ nodeID: NodeID, _ liveness: MemberLiveness) {
@@ -71,7 +71,7 @@ extension Daemon {
         let info = EventInfo(kind: kind, node: node, nodeID: nodeID.identifier, message: message)
         record(info, level: liveness == .unreachable ? .warning : .info, isLeaseHistory: false)
         guard liveness != .suspect else { return }
-        feedStoreKeeper(.liveness(journalEvent(info), peer: nodeID, isDown: liveness != .alive))
+        feedStoreScheduler(.liveness(journalEvent(info), peer: nodeID, isDown: liveness != .alive))
     }
 
     private func notify(_ event: LeaseEvent) {
@@ -91,7 +91,7 @@ extension Daemon {
     /// Publishes an event, and adds it to the journal.
     func store(_ info: EventInfo) {
         context.publish(info)
-        feedStoreKeeper(.event(journalEvent(info)))
+        feedStoreScheduler(.event(journalEvent(info)))
     }
 
     private func journalEvent(_ info: EventInfo) -> JournalEvent {

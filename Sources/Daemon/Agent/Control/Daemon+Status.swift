@@ -28,7 +28,7 @@ extension Daemon {
         facts.areChecksumErrorsRising = checksums.isRising(at: clock.now)
         var status = view.status
         if !edited.isEmpty { status.settingWarnings = (status.settingWarnings ?? []) + edited }
-        if let fileKeys, let unknown = keyKeeper.state?.unknownKeys(in: fileKeys), !unknown.isEmpty {
+        if let fileKeys, let unknown = keyTracker.state?.unknownKeys(in: fileKeys), !unknown.isEmpty {
             status.unknownKeys = unknown.map(\.description)
         }
         status.disconnectedContainers = facts.disconnectedContainers

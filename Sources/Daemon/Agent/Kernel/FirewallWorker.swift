@@ -12,7 +12,7 @@ internal import Synchronization
 /// Runs the firewall's tools on their own thread: each call starts a process and takes some milliseconds.
 actor FirewallWorker {
     private let executor = ThreadExecutor()
-    private var keeper: FirewallKeeper
+    private var driver: FirewallDriver
     private var role: IPv6Role
     nonisolated let members: MemberSets
     nonisolated let bridges: BridgeWorker
@@ -35,10 +35,10 @@ actor FirewallWorker {
         role = IPv6Role(path: StateDirectory(stateDirectory)[.noIPv6Router])
         let trusted = TrustedBridges()
         bridges = BridgeWorker(trusted)
-        keeper = FirewallKeeper(
+        driver = FirewallDriver(
             instance: instance, members: members, bridges: trusted,
             bootRules: BootRules(path: StateDirectory(stateDirectory)[.bootRules]))
-        keeper.isOwnDockerBridge = { MadeNetwork.hasConfigured($0, beside: StateDirectory(stateDirectory)[.database]) }
+        driver.isOwnDockerBridge = { MadeNetwork.hasConfigured($0, beside: StateDirectory(stateDirectory)[.database]) }
     }
 
     /// Whether the machine's interfaces need other rules now. False if an earlier call is about to find that out.
@@ -50,7 +50,7 @@ actor FirewallWorker {
         isCheckQueued.store(false, ordering: .releasing)
         // The default route may have gone.
         if diverts { LastQueryRoute.keep(onlyIfNeeded: true) }
-        return keeper.isOutdated
+        return driver.isOutdated
     }
 
     func keep(_ plan: FirewallPlan) -> FirewallReport {
@@ -58,12 +58,12 @@ actor FirewallWorker {
         withRole.ipv6?.follow(&role)
         let outcome = Result { () throws(FirewallError) in
             plan.hasOnlyNames
-                ? false : try keeper.keep(withRole, leavesUntracking: plan.names != nil && !namesHaveFailed)
+                ? false : try driver.keep(withRole, leavesUntracking: plan.names != nil && !namesHaveFailed)
         }
         var report = FirewallReport(plan, outcome)
-        report.guardedGuests = keeper.guardedGuests
-        report.note = keeper.note
-        report.skippedRule = keeper.skippedRule
+        report.guardedGuests = driver.guardedGuests
+        report.note = driver.note
+        report.skippedRule = driver.skippedRule
         do { try keepNames(of: plan) } catch {
             report.namesProblem = "\(error)"
             report.missingModule = (error as? FirewallError)?.missingModule
@@ -71,7 +71,7 @@ actor FirewallWorker {
         namesHaveFailed = report.namesProblem != nil
         // After a failure, the next change of the firewall tries again.
         if !diverts, let network = plan.network.v4 { try? NameDiversion.withdrawUntracking(network, of: instance) }
-        report.countingTables = keeper.countingTables
+        report.countingTables = driver.countingTables
         // Without the later counters, every packet that the names' table counts would seem lost.
         if diverts, let names = plan.names, !report.countingTables.isEmpty || plan.counters == nil {
             report.countingTables.insert(names.kernelTable, at: 0)
@@ -105,8 +105,8 @@ actor FirewallWorker {
             unlink(nameFiles.server)
             return
         }
-        names.untracking = keeper.untracking ?? Untracking()
-        if keeper.untracking != nil { names.counters = plan.counters }
+        names.untracking = driver.untracking ?? Untracking()
+        if driver.untracking != nil { names.counters = plan.counters }
         try names.keep()
         // With --backend alloc, nothing watches the machine's routes.
         LastQueryRoute.keep(onlyIfNeeded: !plan.hasOnlyNames)

@@ -7,7 +7,7 @@ internal import LeaseLedger
 internal import Names
 internal import Routing
 
-/// Decides whose names count, at which addresses, and when the `NameKeeper` has to hear of that. Pure.
+/// Decides whose names count, at which addresses, and when the `NameDriver` has to hear of that. Pure.
 struct NamePlanner: Sendable {
     enum Input {
         /// The routes are in place, or will not be soon. Until then names would delay them.
@@ -24,7 +24,7 @@ struct NamePlanner: Sendable {
     enum Effect {
         /// Read the saved lists, pass them to gossip, and then give `restored`.
         case restore
-        case update(NameKeeper.Situation)
+        case update(NameDriver.Situation)
         /// Pass these lists to gossip, and then give `changed`.
         case add([SignedDocument])
     }
@@ -105,7 +105,7 @@ struct NamePlanner: Sendable {
         let named = ledger.table.policy?.containers(on: gossip.nodeID)
         let disputes = DisputedNames(ledger.table)
         return .update(
-            NameKeeper.Situation(
+            NameDriver.Situation(
                 ownName: ledger.own.name, ownSubnets: ledger.own.subnets(beside: ledger.heldClaim?.subnet, in: pool),
                 guests: routing.guestPlan(gossip)?.nameEntries(routing.devices) ?? [],
                 machines: Self.machines(gossip, ledger, pool, isLive),

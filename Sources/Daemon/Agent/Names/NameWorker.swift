@@ -11,12 +11,12 @@ internal import Settings
 internal import StateFiles
 internal import Synchronization
 
-/// Runs the `NameKeeper` on its own thread, so that names' files never hold up gossip or routes. The thread sees only the
+/// Runs the `NameDriver` on its own thread, so that names' files never hold up gossip or routes. The thread sees only the
 /// latest situation, and sleeps while nothing changes.
 final class NameWorker: Sendable {
     private struct State {
         var isStopped = false
-        var situation: NameKeeper.Situation?
+        var situation: NameDriver.Situation?
         var status: NamesStatus
         var directory: NameDirectory?
         var machineDNSNames: [IPv4Address: String] = [:]
@@ -47,7 +47,7 @@ final class NameWorker: Sendable {
     var directory: NameDirectory? { state.withLock { $0.directory } }
     var machineDNSNames: [IPv4Address: String] { state.withLock { $0.machineDNSNames } }
     var ownList: [UInt8] { state.withLock { $0.ownList } }
-    /// See `NameKeeper`.
+    /// See `NameDriver`.
     var namedAddresses: [String: Set<AnyIPAddress>] { state.withLock { $0.namedAddresses } }
     /// The port to which an earlier instance has diverted queries. dnsmasq outlives feltd, and keeps that port until it
     /// is restarted itself.
@@ -90,14 +90,14 @@ final class NameWorker: Sendable {
                 Task { await publish() }
                 return files.removeHosts()
             }
-            var keeper = NameKeeper(
+            var driver = NameDriver(
                 state.withLock { $0.status }, files: files, stateDirectory: stateDirectory, own: own, log: log)
-            Task { [lists = keeper.savedLists, archived = keeper.archivedLists] in await restore(lists, archived) }
-            while runRound(&keeper, publish, readdress) { usleep(Self.pauseMicroseconds) }
+            Task { [lists = driver.savedLists, archived = driver.archivedLists] in await restore(lists, archived) }
+            while runRound(&driver, publish, readdress) { usleep(Self.pauseMicroseconds) }
         }
     }
 
-    func update(_ situation: NameKeeper.Situation) {
+    func update(_ situation: NameDriver.Situation) {
         let isNew = state.withLock { state in
             defer { state.situation = situation }
             return state.situation != situation
@@ -123,24 +123,24 @@ final class NameWorker: Sendable {
 
     /// - Returns: whether to go on.
     private func runRound(
-        _ keeper: inout NameKeeper, _ publish: @escaping @Sendable () async -> Void,
+        _ driver: inout NameDriver, _ publish: @escaping @Sendable () async -> Void,
         _ readdress: @escaping @Sendable () async -> Void
     ) -> Bool {
-        keeper.sleep(orUntil: wakeup.number)
+        driver.sleep(orUntil: wakeup.number)
         _ = try? wakeup.read(limit: 8)
         let (isStopped, situation) = state.withLock { ($0.isStopped, $0.situation) }
         guard !isStopped, let situation else { return !isStopped }
-        let previous = keeper.ownList
-        keeper.keepFiles(situation)
-        if let list = keeper.ownList, list != previous {
+        let previous = driver.ownList
+        driver.keepFiles(situation)
+        if let list = driver.ownList, list != previous {
             state.withLock { $0.ownList = list }
             Task { await publish() }
         }
-        if case let addresses = keeper.namedAddresses, addresses != namedAddresses {
+        if case let addresses = driver.namedAddresses, addresses != namedAddresses {
             state.withLock { $0.namedAddresses = addresses }
             Task { await readdress() }
         }
-        state.withLock { [directory = keeper.directory, status = keeper.status, names = keeper.machineDNSNames] state in
+        state.withLock { [directory = driver.directory, status = driver.status, names = driver.machineDNSNames] state in
             state.machineDNSNames = names
             state.directory = directory
             state.status = status

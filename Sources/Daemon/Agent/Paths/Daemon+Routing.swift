@@ -100,7 +100,7 @@ extension Daemon {
             do {
                 try await store.saveFlannelLeases(leases)
             } catch {
-                await self?.feedStoreKeeper(.failed(problem: "\(error)"))
+                await self?.feedStoreScheduler(.failed(problem: "\(error)"))
             }
         }
     }

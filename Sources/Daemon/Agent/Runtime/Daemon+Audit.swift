@@ -20,7 +20,7 @@ extension Daemon {
         // For a node that does not become ready.
         feedNames(.start)
         let absent = ledger.table.all.map(\.nodeID).filter { ledger.lastHeard($0) != nil }
-        feedStoreKeeper(.audit(absent: absent, time: ledger.time(at: clock.now)))
+        feedStoreScheduler(.audit(absent: absent, time: ledger.time(at: clock.now)))
     }
 
     /// Notifies the service manager that the actor still runs, twice per watchdog interval.

@@ -27,7 +27,7 @@ actor Daemon {
     var gossip: Gossip
 
     // Store
-    var storeKeeper: StoreKeeper
+    var storeScheduler: StoreScheduler
     private var claimAges = ClaimAges()
     /// Requests to other nodes that have not been answered yet.
     private var requests: [UInt64: CheckedContinuation<PeerReply, Never>] = [:]
@@ -35,13 +35,13 @@ actor Daemon {
     let writeFailure: StoreError?
 
     // Security
-    var keyKeeper: KeyKeeper
+    var keyTracker: KeyTracker
     let keyFileReads = SurveyWorker<KeyRing?>()
     /// The operator's change of the roster that waits for the disk.
     var rosterProposal: CheckedContinuation<Bool, Never>?
 
     // Addresses and names
-    var addresses: AddressKeeper
+    var addresses: AddressTracker
     var multicast: Multicast
     private var seeds = Seeds()
     var namePlanner: NamePlanner
@@ -82,14 +82,14 @@ actor Daemon {
         self.writeFailure = writeFailure
         self.gossip = gossip
         nodeID = gossip.nodeID
-        storeKeeper = StoreKeeper(
+        storeScheduler = StoreScheduler(
             own: own, revocations: context.storedRevocations, absent: context.storedAbsences,
             hasPeers: !context.unverified.isEmpty)
         routing = Routing(
             context.routingOptions, attachment: attachment,
             inheriting: context.inheritance(over: attachment.underlay, guests: guests, isManaged: gossip.isManaged),
             seed: .random(in: .min ... .max), at: clock.now)
-        addresses = AddressKeeper(
+        addresses = AddressTracker(
             attachment, context.configuration, clusterID: context.clusterID, publicAddress: context.publicAddress,
             knownAs: own.record?.record.endpoint, devices: routing.guests.links, seed: .random(in: .min ... .max))
         multicast = Multicast(context.transport.socket)
@@ -97,7 +97,7 @@ actor Daemon {
         frames = FrameRelay(
             transport: context.transport, nodeID: gossip.nodeID, relays: context.firstRecord.relaysPackets)
         log = context.log
-        keyKeeper = KeyKeeper(file: context.keyRing, randomSeed: .random(in: .min ... .max))
+        keyTracker = KeyTracker(file: context.keyRing, randomSeed: .random(in: .min ... .max))
         (ended, end) = AsyncStream.makeStream(bufferingPolicy: .bufferingOldest(1))
     }
 
@@ -116,7 +116,7 @@ actor Daemon {
     /// Events need no readings, which take longer than all the rest.
     func makeView(with readings: ClusterView.Readings = .init()) -> ClusterView {
         ClusterView(
-            setup: setup, gossip: gossip, keyKeeper: keyKeeper, storeKeeper: storeKeeper, routing: routing,
+            setup: setup, gossip: gossip, keyTracker: keyTracker, storeScheduler: storeScheduler, routing: routing,
             readings: readings, claimAges: claimAges, now: clock.now)
     }
 
@@ -186,9 +186,9 @@ actor Daemon {
     /// Handles datagrams that have been opened.
     private func receive(_ datagrams: [OpenedDatagram]) {
         let admitted = datagrams.filter(admits)
-        let door = keyKeeper.state?.sealingID
+        let door = keyTracker.state?.sealingID
         // In a managed cluster, a key older than the door key only earns a member the door key.
-        let current = admitted.filter { !gossip.isManaged || keyKeeper.state?.isOutdated($0.key) != true }
+        let current = admitted.filter { !gossip.isManaged || keyTracker.state?.isOutdated($0.key) != true }
         for datagram in current where !gossip.isManaged || datagram.key != door { noteAddresses(of: datagram) }
         advance(
             .datagrams(current.map { IncomingDatagram(bytes: $0.bytes, source: $0.source, isAtDoor: $0.key == door) }))
@@ -210,7 +210,7 @@ actor Daemon {
         context.services.notify("STOPPING=1")
         feedRouting(.stop)
         feedGossip(.leave)
-        await write(storeKeeper.batch)
+        await write(storeScheduler.batch)
         await storeClusterTime()
         await storingPaths?.value
         await handOverKeepalives()
@@ -222,8 +222,8 @@ actor Daemon {
     private func tick() {
         let now = clock.now
         if let due = routing.nextDeadline, due <= now { feedRouting(.tick) }
-        if let due = keyKeeper.nextDeadline, due <= now { feedKeyKeeper(.tick(live: gossip.liveKeyPeers)) }
-        if let due = storeKeeper.nextDeadline, due <= now { feedStoreKeeper(.tick) }
+        if let due = keyTracker.nextDeadline, due <= now { feedKeyTracker(.tick(live: gossip.liveKeyPeers)) }
+        if let due = storeScheduler.nextDeadline, due <= now { feedStoreScheduler(.tick) }
         if let due = addresses.nextDeadline, due <= now { feedAddresses(.tick) }
         if let due = namePlanner.nextDeadline, due <= now { feedNames(.tick) }
         feedGossip(.tick)
@@ -258,7 +258,7 @@ actor Daemon {
     /// Sets the event loop's timer.
     func arm() {
         let next = [
-            gossip.nextDeadline, routing.nextDeadline, keyKeeper.nextDeadline, storeKeeper.nextDeadline,
+            gossip.nextDeadline, routing.nextDeadline, keyTracker.nextDeadline, storeScheduler.nextDeadline,
             addresses.nextDeadline, namePlanner.nextDeadline,
         ].lazy.compactMap(\.self).min()
         context.transport.loop.wake(at: isStopping ? nil : next)
@@ -271,7 +271,7 @@ extension Daemon {
         switch effect {
         case .send, .ownersChanged, .documentsChanged: break
         case .sendAtDoor(let plaintext, let endpoint):
-            context.transport.send(plaintext, to: endpoint, key: keyKeeper.state?.sealingID)
+            context.transport.send(plaintext, to: endpoint, key: keyTracker.state?.sealingID)
         case .sendFromPort(let port, let plaintext, let endpoint):
             context.transport.send(plaintext, to: endpoint, fromPort: port) { [weak self] spare, answer in
                 await self?.feedGossip(.answeredAtSparePort(spare, IncomingDatagram(bytes: answer, source: endpoint)))
@@ -288,13 +288,13 @@ extension Daemon {
         case .commit(let commit):
             // An earlier effect of the same input may have led to a later commit already.
             guard let ledger = gossip.ledger, ledger.uncommitted?.version == commit.record.version else { break }
-            feedStoreKeeper(
+            feedStoreScheduler(
                 .commit(commit, tenureSeconds: ledger.tenureSeconds(at: clock.now), time: ledger.time(at: clock.now)))
         case .peersChanged(let peers):
             peers.forEach(noteClaim)
-            feedKeyKeeper(.peersChanged(peers.compactMap { gossip.keyPeer($0) }))
-            feedStoreKeeper(.peersChanged(peers))
-        case .revocationsChanged: feedStoreKeeper(.revocationsChanged(gossip.ledger?.table.revocations ?? [:]))
+            feedKeyTracker(.peersChanged(peers.compactMap { gossip.keyPeer($0) }))
+            feedStoreScheduler(.peersChanged(peers))
+        case .revocationsChanged: feedStoreScheduler(.revocationsChanged(gossip.ledger?.table.revocations ?? [:]))
         case .settled(let settings):
             settled(settings)
             showKeys()
@@ -308,7 +308,7 @@ extension Daemon {
                 id: "identity-contested")
             finish(.newIdentity)
         case .keyRing(let sealed, let sender): mergeKeys(sealed, from: sender)
-        case .welcomed(let node): if let peer = gossip.keyPeer(node) { feedKeyKeeper(.welcomed(peer)) }
+        case .welcomed(let node): if let peer = gossip.keyPeer(node) { feedKeyTracker(.welcomed(peer)) }
         case .requestEnded(let number, let reply): requestEnded(number, reply)
         case .requested(let request, let number, let peer): answer(request, number: number, to: peer)
         case .translated(let endpoint): translated(as: endpoint)
@@ -356,14 +356,14 @@ extension Daemon {
             do {
                 try await context.store.saveSettings(clusterID: context.clusterID, settings)
             } catch {
-                await self?.feedStoreKeeper(.failed(problem: "\(error)"))
+                await self?.feedStoreScheduler(.failed(problem: "\(error)"))
             }
         }
     }
 
     /// Called when nothing on this machine conflicts with the network's settings.
     private func useKernel() {
-        feedStoreKeeper(.mayPublish)
+        feedStoreScheduler(.mayPublish)
         feedRouting(.kernelIsFree)
     }
 }

@@ -8,15 +8,15 @@ internal import LeaseLedger
 internal import Logging
 internal import Settings
 
-/// Carries out the effects of the `KeyKeeper`.
+/// Carries out the effects of the `KeyTracker`.
 extension Daemon {
-    func feedKeyKeeper(_ input: KeyKeeper.Input) {
+    func feedKeyTracker(_ input: KeyTracker.Input) {
         guard !gossip.isManaged else { return }
-        for effect in keyKeeper.handle(input, at: clock.now) { carryOut(effect) }
+        for effect in keyTracker.handle(input, at: clock.now) { carryOut(effect) }
         arm()
     }
 
-    private func carryOut(_ effect: KeyKeeper.Effect) {
+    private func carryOut(_ effect: KeyTracker.Effect) {
         switch effect {
         case .save(let ring): Task { [weak self] in try? await self?.save(ring) }
         case .use(let ring):
@@ -38,15 +38,15 @@ extension Daemon {
     private func save(_ ring: KeyRingFile) async throws {
         // The file would replace the roster.
         guard !gossip.isManaged, gossip.access?.isSaving != true else {
-            feedKeyKeeper(.saveFailed)
+            feedKeyTracker(.saveFailed)
             throw ControlError(.conflict, "access has just been enabled; see `leasectl access`")
         }
         do {
             try await context.store.saveKeyRing(ring.encoded, in: context.configuration.stateDirectory)
-            feedKeyKeeper(.saved(ring))
+            feedKeyTracker(.saved(ring))
         } catch {
-            feedKeyKeeper(.saveFailed)
-            feedStoreKeeper(.failed(problem: "\(error)"))
+            feedKeyTracker(.saveFailed)
+            feedStoreScheduler(.failed(problem: "\(error)"))
             throw error
         }
     }
@@ -55,12 +55,12 @@ extension Daemon {
         do {
             try await save(ring)
         } catch {
-            keyKeeper.undo(ring)
+            keyTracker.undo(ring)
             throw error
         }
     }
 
-    private func pass(_ ring: KeyRingState, to peer: KeyKeeper.Peer, under key: KeyID) {
+    private func pass(_ ring: KeyRingState, to peer: KeyTracker.Peer, under key: KeyID) {
         for piece in ring.pieces {
             let (recipient, clusterID) = (peer.security.agreementKey, context.clusterID)
             guard let sealed = KeyRingSealing.seal(piece, to: recipient, clusterID: clusterID) else { return }
@@ -82,7 +82,7 @@ extension Daemon {
     // MARK: From peers
 
     func admits(_ datagram: OpenedDatagram) -> Bool {
-        let isAdmitted = keyKeeper.admits(datagram.key, isKnown: gossip.knowsSender(of: datagram))
+        let isAdmitted = keyTracker.admits(datagram.key, isKnown: gossip.knowsSender(of: datagram))
         if !isAdmitted {
             log.warning(
                 "\(datagram.source) is unknown and encrypts with key \(datagram.key), which is being retired: ignored. "
@@ -93,28 +93,29 @@ extension Daemon {
 
     /// Sends the ring to a peer that seals with an outdated key. In a managed cluster, that gives it the door key.
     func noteKey(of datagram: OpenedDatagram) {
-        guard keyKeeper.state?.isOutdated(datagram.key) == true, let sender = DatagramHeader.sender(of: datagram.bytes),
+        guard keyTracker.state?.isOutdated(datagram.key) == true,
+            let sender = DatagramHeader.sender(of: datagram.bytes),
             !DatagramHeader.isForwarded(datagram.bytes), let peer = gossip.keyPeer(sender, at: datagram.source)
         else { return }
-        for effect in keyKeeper.handle(.heard(peer, key: datagram.key), at: clock.now) { carryOut(effect) }
+        for effect in keyTracker.handle(.heard(peer, key: datagram.key), at: clock.now) { carryOut(effect) }
     }
 
     func mergeKeys(_ sealed: [UInt8], from sender: NodeID) {
         guard !gossip.isManaged else { return }
-        guard keyKeeper.state != nil, let ring = context.keySealing?.open(sealed, clusterID: context.clusterID),
+        guard keyTracker.state != nil, let ring = context.keySealing?.open(sealed, clusterID: context.clusterID),
             let theirs = try? KeyRingState(encoded: ring)
         else {
             log.warning("the keys that \(name(of: sender)) sent cannot be read", id: "keys-unreadable")
             return
         }
-        feedKeyKeeper(.received(theirs, from: sender))
+        feedKeyTracker(.received(theirs, from: sender))
     }
 
     // MARK: From the operator
 
     /// Changes the ring, and gives the peers a moment to receive it.
     func changeKeys(_ change: @Sendable (inout KeyRingState) throws -> Void) async throws {
-        guard let ring = try keyKeeper.change({ try change(&$0.state) }) else { return }
+        guard let ring = try keyTracker.change({ try change(&$0.state) }) else { return }
         try await saveChange(ring)
         await awaitKeys(for: .seconds(3)) { _ in true }
     }
@@ -122,7 +123,7 @@ extension Daemon {
     /// Waits until the chosen live peers show this node's keys, or the time is up.
     func awaitKeys(for timeout: Duration, at isChosen: (NodeID) -> Bool) async {
         let deadline = clock.now + timeout
-        while gossip.liveKeyPeers.contains(where: { isChosen($0.nodeID) && keyKeeper.lacksKeys($0) }),
+        while gossip.liveKeyPeers.contains(where: { isChosen($0.nodeID) && keyTracker.lacksKeys($0) }),
             clock.now < deadline
         {
             try? await Task.sleep(for: .milliseconds(50))
@@ -154,7 +155,7 @@ extension Daemon {
     /// Marks a member's key file as seen. Release 0.5.1 would apply an edit at its next start, and remove the cluster's keys.
     func storeKeyFileDigest() async {
         guard let keys = await readKeyFile(), !gossip.isManaged, !gossip.members.all.isEmpty,
-            let ring = keyKeeper.change({ $0.fileDigest = KeyRingFile.digest(of: keys) })
+            let ring = keyTracker.change({ $0.fileDigest = KeyRingFile.digest(of: keys) })
         else { return }
         try? await saveChange(ring)
     }

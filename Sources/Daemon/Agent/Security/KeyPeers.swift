@@ -2,15 +2,15 @@ internal import Addressing
 internal import Gossip
 internal import LeaseLedger
 
-/// Describes the members to the `KeyKeeper`.
+/// Describes the members to the `KeyTracker`.
 extension Gossip {
     /// Returns a peer with the keys that its record shows. Nil for this node, for a banned node, and for a node whose
     /// release publishes no keys.
-    func keyPeer(_ node: NodeID, at endpoint: Endpoint? = nil) -> KeyKeeper.Peer? {
+    func keyPeer(_ node: NodeID, at endpoint: Endpoint? = nil) -> KeyTracker.Peer? {
         guard node != nodeID, let table = ledger?.table, !table.isBanned(node),
             let security = table[node]?.record.security, let endpoint = endpoint ?? members[node]?.endpoint
         else { return nil }
-        var peer = KeyKeeper.Peer(nodeID: node, endpoint: endpoint, security: security)
+        var peer = KeyTracker.Peer(nodeID: node, endpoint: endpoint, security: security)
         peer.timeout = roundTrip(to: node).timeout
         if let member = members[node], !member.isWatched {
             peer.link = contact == node || member.contact == nodeID ? .contact : .metered
@@ -18,7 +18,7 @@ extension Gossip {
         return peer
     }
 
-    var liveKeyPeers: [KeyKeeper.Peer] { ledger?.live.all.keys.compactMap { keyPeer($0) } ?? [] }
+    var liveKeyPeers: [KeyTracker.Peer] { ledger?.live.all.keys.compactMap { keyPeer($0) } ?? [] }
 
     func knowsSender(of datagram: OpenedDatagram) -> Bool {
         guard let sender = DatagramHeader.sender(of: datagram.bytes), let table = ledger?.table else { return false }

@@ -258,7 +258,7 @@ extension Launcher {
         if let file = context.keyRing, let crypto = context.cryptography {
             var stored = file.access
             stored?.backupRoster = (try? KeysFile.backupRoster(in: configuration.stateDirectory).read()) ?? []
-            gossipConfiguration.access = AccessKeeper(
+            gossipConfiguration.access = AccessTracker(
                 identity: ledgerIdentity, name: configuration.name, crypto: crypto, stored: stored,
                 invited: token?.invitation?.seed.map { crypto.voucher(for: identity.nodeID, invitationSeed: $0) },
                 previous: previous?.identity)

@@ -7,23 +7,23 @@ internal import LeaseStore
 internal import Logging
 internal import Routing
 
-/// Carries out the effects of the `StoreKeeper`.
+/// Carries out the effects of the `StoreScheduler`.
 extension Daemon {
-    func feedStoreKeeper(_ input: StoreKeeper.Input) {
-        for effect in storeKeeper.handle(input, at: clock.now) { carryOut(effect) }
+    func feedStoreScheduler(_ input: StoreScheduler.Input) {
+        for effect in storeScheduler.handle(input, at: clock.now) { carryOut(effect) }
         arm()
     }
 
-    private func carryOut(_ effect: StoreKeeper.Effect) {
+    private func carryOut(_ effect: StoreScheduler.Effect) {
         switch effect {
         case .writeOwn(let own):
             let writer = context.store
             Task { [weak self] in
                 do {
                     try await writer.commitOwn(own)
-                    await self?.feedStoreKeeper(.ownWritten(own))
+                    await self?.feedStoreScheduler(.ownWritten(own))
                 } catch {
-                    await self?.feedStoreKeeper(.ownNotWritten(problem: "\(error)"))
+                    await self?.feedStoreScheduler(.ownNotWritten(problem: "\(error)"))
                 }
             }
         case .write(let batch): Task { if !hasEnded { await write(batch) } }
@@ -37,9 +37,9 @@ extension Daemon {
         }
     }
 
-    /// Passes the node's record to the `StoreKeeper`, because some changes are published without a commit.
+    /// Passes the node's record to the `StoreScheduler`, because some changes are published without a commit.
     func storeOwnRecord() {
-        if let record = gossip.ledger?.table[nodeID] { feedStoreKeeper(.published(record)) }
+        if let record = gossip.ledger?.table[nodeID] { feedStoreScheduler(.published(record)) }
     }
 
     /// Returns once the change is on the disk.
@@ -56,14 +56,14 @@ extension Daemon {
         return try result.get()
     }
 
-    func write(_ batch: StoreKeeper.Batch) async {
+    func write(_ batch: StoreScheduler.Batch) async {
         let (rows, gone) = batch.rows(in: gossip)
         do {
             let wasBehind = try await context.store.write(batch, rows: rows, removing: gone)
             let absent = rows.lazy.filter { $0.lastHeard != nil }.map(\.record.nodeID)
-            feedStoreKeeper(.written(batch, absent: Set(absent), provesDisk: wasBehind || !batch.isEmpty))
+            feedStoreScheduler(.written(batch, absent: Set(absent), provesDisk: wasBehind || !batch.isEmpty))
         } catch {
-            feedStoreKeeper(.notWritten(batch, problem: "\(error)"))
+            feedStoreScheduler(.notWritten(batch, problem: "\(error)"))
         }
     }
 }
@@ -74,7 +74,7 @@ extension Daemon {
     /// control socket, leaves the kernel as an earlier instance left it, and retries. Once the disk accepts the
     /// numbers, the node starts again with what the store holds.
     func awaitStore(_ problem: StoreError) {
-        feedStoreKeeper(.failed(problem: "\(problem)"))
+        feedStoreScheduler(.failed(problem: "\(problem)"))
         let (writer, nodeID) = (context.store, gossip.nodeID)
         Task { [weak self] in
             while true {
@@ -85,7 +85,7 @@ extension Daemon {
                     return
                 } catch {
                     guard let self else { return }
-                    await self.feedStoreKeeper(.failed(problem: "\(error)"))
+                    await self.feedStoreScheduler(.failed(problem: "\(error)"))
                 }
             }
         }

@@ -134,7 +134,7 @@ actor StoreWriter {
     }
 
     /// - Returns: whether earlier calls had left something to write.
-    func write(_ batch: StoreKeeper.Batch, rows: [StoredPeer], removing gone: [NodeID]) throws -> Bool {
+    func write(_ batch: StoreScheduler.Batch, rows: [StoredPeer], removing gone: [NodeID]) throws -> Bool {
         let wasBehind = try catchUp()
         try writePeers(rows, removing: gone)
         try append(batch.events)

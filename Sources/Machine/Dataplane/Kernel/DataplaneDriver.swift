@@ -23,9 +23,9 @@ package final class DataplaneDriver {
     }
 
     let kernel: KernelSession
-    let keepers: [BackendKind: any TunnelKeeper]
-    let clients: ClientKeeper
-    private let proxies: ProxyKeeper
+    let drivers: [BackendKind: any TunnelDriver]
+    let clients: ClientDriver
+    private let proxies: ProxyDriver
     private var claim: NetworkClaim?
     /// The state on which `update` builds. Nil unless the kernel accepted all of it, and holds nothing else.
     private var applied: Applied?
@@ -41,9 +41,9 @@ package final class DataplaneDriver {
         guard readingOnly || NetlinkSocket.mayChangeNetwork else { throw .notPermitted }
         let kernel = try KernelSession()
         self.kernel = kernel
-        clients = ClientKeeper(kernel)
-        proxies = ProxyKeeper(kernel)
-        keepers = Dictionary(uniqueKeysWithValues: Tunnels.all.map { ($0.kind, $0.makeKeeper(kernel)) })
+        clients = ClientDriver(kernel)
+        proxies = ProxyDriver(kernel)
+        drivers = Dictionary(uniqueKeysWithValues: Tunnels.all.map { ($0.kind, $0.makeDriver(kernel)) })
     }
 
     // MARK: Reconciling
@@ -73,7 +73,7 @@ package final class DataplaneDriver {
         // Entries name a device by its index, so the devices come first.
         var devices: [BackendKind: Link] = [:]
         for tunnel in Tunnels.all {
-            devices[tunnel.kind] = try keepers[tunnel.kind]?.reconcileDevice(input, report: &report)
+            devices[tunnel.kind] = try drivers[tunnel.kind]?.reconcileDevice(input, report: &report)
         }
         report.devices = devices.mapValues(\.index)
         let tunnels = configuration.tunnels
@@ -93,12 +93,12 @@ package final class DataplaneDriver {
         let desired = DesiredState(plan, devices: report.devices, clientDevice: report.clientDevice)
         lastDesired = desired
         report.describe(plan, desired)
-        for (kind, device) in devices { try keepers[kind]?.addPeers(desired, to: device, report: &report) }
+        for (kind, device) in devices { try drivers[kind]?.addPeers(desired, to: device, report: &report) }
         try reconcileEntries(
             desired, of: plan, devices: devices, keepsUnknown: keepsUnknown, findsForeignRoutes: findsForeignRoutes,
             report: &report)
         for (kind, device) in devices where !keepsUnknown {
-            try keepers[kind]?.removePeers(besides: desired, from: device, report: &report)
+            try drivers[kind]?.removePeers(besides: desired, from: device, report: &report)
         }
         if let note = try ownSubnetNote(configuration, devices: devices.values.map(\.index)) {
             report.notes.append(note)
@@ -157,14 +157,14 @@ package final class DataplaneDriver {
         report.hasMovedEndpoints = false
         report.describe(plan, last.desired)
         report.scope = PeerScope(nodes)
-        for (kind, device) in last.devices { try keepers[kind]?.addPeers(new, to: device, report: &report) }
+        for (kind, device) in last.devices { try drivers[kind]?.addPeers(new, to: device, report: &report) }
         if new != old {
             let held = ObservedState(routes: old.routes, neighbours: old.neighbours, forwarding: old.forwarding)
             try kernel.send(difference(new, held, network: input.configuration.settings.pool.network), report: &report)
         }
         guard report.failures.isEmpty else { return nil }
         for (kind, device) in last.devices {
-            try keepers[kind]?.removePeers(besides: last.desired, from: device, report: &report)
+            try drivers[kind]?.removePeers(besides: last.desired, from: device, report: &report)
         }
         last.input = input
         last.plan = plan
@@ -216,7 +216,7 @@ package final class DataplaneDriver {
         _ evidence: inout KernelEvidence, _ input: PlanInput, _ devices: [BackendKind: Link]
     ) throws(DataplaneError) {
         for tunnel in input.configuration.tunnels {
-            try keepers[tunnel.kind]?.gather(&evidence, input, device: devices[tunnel.kind])
+            try drivers[tunnel.kind]?.gather(&evidence, input, device: devices[tunnel.kind])
         }
     }
 
@@ -336,7 +336,7 @@ package final class DataplaneDriver {
             let pool = try? SubnetPool(network: network)
         else { return }
         _ = try cleanup(Ownership(instance: instance, settings: NetworkSettings(pool: pool), ipv6Network: ipv6Network))
-        _ = try? FirewallKeeper.clean(network, ipv6Network: ipv6Network, of: instance)
+        _ = try? FirewallDriver.clean(network, ipv6Network: ipv6Network, of: instance)
     }
 
     /// Makes the routes and the device look as if flannel had made them. Traffic is not interrupted. Flannel may run
@@ -408,7 +408,7 @@ package final class DataplaneDriver {
     package func checkConflicts(_ configuration: DataplaneConfiguration, underlay: Underlay) throws(DataplaneError) {
         let input = PlanInput(configuration, underlay: underlay, peers: [])
         for tunnel in configuration.tunnels.reversed() {
-            try keepers[tunnel.kind]?.checkConflicts(input) { NetworkClaim.all().filter { $0 != claim?.contents } }
+            try drivers[tunnel.kind]?.checkConflicts(input) { NetworkClaim.all().filter { $0 != claim?.contents } }
         }
     }
 

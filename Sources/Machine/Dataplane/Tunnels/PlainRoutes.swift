@@ -12,7 +12,7 @@ struct PlainRoutes: Tunnel {
     private let configuration: DataplaneConfiguration
     private var settings: NetworkSettings { configuration.settings }
 
-    static func makeKeeper(_ kernel: KernelSession) -> any TunnelKeeper { Keeper(kernel) }
+    static func makeDriver(_ kernel: KernelSession) -> any TunnelDriver { Driver(kernel) }
 
     init?(_ configuration: DataplaneConfiguration) {
         self.configuration = configuration
@@ -70,7 +70,7 @@ struct PlainRoutes: Tunnel {
         }
     }
 
-    private final class Keeper: TunnelKeeper {
+    private final class Driver: TunnelDriver {
         private let kernel: KernelSession
 
         init(_ kernel: KernelSession) { self.kernel = kernel }

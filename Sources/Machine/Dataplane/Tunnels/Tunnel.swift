@@ -48,7 +48,7 @@ extension NodeRecord {
     }
 }
 
-/// A method of carrying containers' packets to peers. Pure: its `TunnelKeeper` talks to the kernel.
+/// A method of carrying containers' packets to peers. Pure: its `TunnelDriver` talks to the kernel.
 protocol Tunnel {
     static var kind: BackendKind { get }
     /// IFLA_INFO_KIND of its device. Nil if it has none.
@@ -69,7 +69,7 @@ protocol Tunnel {
     /// The UDP port of a node's end, if the node offers this tunnel and the tunnel passes NAT and relays.
     static func roamingPort(of node: NodeRecord) -> UInt16?
 
-    static func makeKeeper(_ kernel: KernelSession) -> any TunnelKeeper
+    static func makeDriver(_ kernel: KernelSession) -> any TunnelDriver
 
     /// Derives the tunnel from the node's configuration. Nil if the node does not offer this tunnel.
     init?(_ configuration: DataplaneConfiguration)
@@ -168,7 +168,7 @@ struct RemoteEnd {
 
 /// Keeps a tunnel's device. `DataplaneDriver` calls the methods in this order, and keeps addresses, routes, neighbours
 /// and forwarding entries itself.
-protocol TunnelKeeper: AnyObject {
+protocol TunnelDriver: AnyObject {
     /// Throws if another program has a name or port that the tunnel needs. Changes nothing.
     /// - Parameter others: the announcements of the other feltd on this machine.
     func checkConflicts(_ input: PlanInput, others: () -> [NetworkClaim.Contents]) throws(DataplaneError)
@@ -188,7 +188,7 @@ protocol TunnelKeeper: AnyObject {
         throws(DataplaneError)
 }
 
-extension TunnelKeeper {
+extension TunnelDriver {
     func checkConflicts(_ input: PlanInput, others: () -> [NetworkClaim.Contents]) throws(DataplaneError) {}
     func gather(_ evidence: inout KernelEvidence, _ input: PlanInput, device: Link?) throws(DataplaneError) {}
     func addPeers(_ desired: DesiredState, to device: Link, report: inout ReconcileReport) throws(DataplaneError) {}

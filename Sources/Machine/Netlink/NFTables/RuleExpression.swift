@@ -58,12 +58,12 @@ struct RuleExpression {
         Self("meta", [.number(NFTA_META_DREG, register), .number(NFTA_META_KEY, key)])
     }
 
-    static func connection(_ key: nft_ct_keys) -> Self {
+    static func ct(_ key: nft_ct_keys) -> Self {
         Self("ct", [.number(NFTA_CT_DREG, register), .number(NFTA_CT_KEY, key)])
     }
 
     /// A part of the connection's tuple in one direction (IP_CT_DIR_ORIGINAL is 0).
-    static func connection(_ key: nft_ct_keys, isReply: Bool) -> Self {
+    static func ct(_ key: nft_ct_keys, isReply: Bool) -> Self {
         Self(
             "ct",
             [.number(NFTA_CT_DREG, register), .number(NFTA_CT_KEY, key), .bytes(NFTA_CT_DIRECTION, [isReply ? 1 : 0])])
@@ -150,7 +150,7 @@ struct RuleExpression {
             ])
     }
 
-    static func translate(_ kind: nft_nat_types, _ family: IPFamily) -> Self {
+    static func nat(_ kind: nft_nat_types, _ family: IPFamily) -> Self {
         Self(
             "nat",
             [
@@ -187,7 +187,7 @@ struct RuleExpression {
     // NF_DROP and NF_ACCEPT (linux/netfilter.h).
     static var drop: Self { verdict(0) }
     static var accept: Self { verdict(1) }
-    static var leaveChain: Self { verdict(NFT_RETURN.rawValue) }
+    static var `return`: Self { verdict(NFT_RETURN.rawValue) }
     static func goto(_ chain: Substring) -> Self { verdict(NFT_GOTO.rawValue, [.text(NFTA_VERDICT_CHAIN, chain)]) }
     static func jump(_ chain: Substring) -> Self { verdict(NFT_JUMP.rawValue, [.text(NFTA_VERDICT_CHAIN, chain)]) }
 

@@ -41,22 +41,22 @@ struct RuleTranslator {
     private static let phrases: [Phrase] = [
         Phrase("accept", [.accept]),
         Phrase("drop", [.drop]),
-        Phrase("return", [.leaveChain]),
+        Phrase("return", [.return]),
         Phrase("notrack", [.untrack]),
         Phrase("masquerade fully-random", [.masqueradeRandomly]),
         Phrase("masquerade", [.masquerade]),
         // linux/netfilter/nf_conntrack_common.h.
-        Phrase("ct direction original", [.connection(NFT_CT_DIRECTION), .compare([0])]),
-        Phrase("ct direction reply", [.connection(NFT_CT_DIRECTION), .compare([1])]),
-        Phrase("ct state related", [.connection(NFT_CT_STATE)] + hasAny(of: 0x04)),
-        Phrase("ct state new", [.connection(NFT_CT_STATE)] + hasAny(of: 0x08)),
-        Phrase("ct state invalid,untracked", [.connection(NFT_CT_STATE)] + hasAny(of: 0x41)),
-        Phrase("ct status dnat", [.connection(NFT_CT_STATUS)] + hasAny(of: 0x20)),
-        Phrase("ct status snat", [.connection(NFT_CT_STATUS)] + hasAny(of: 0x10)),
-        Phrase("ct status confirmed", [.connection(NFT_CT_STATUS)] + hasAny(of: 0x08)),
-        Phrase("ct status snat,dnat", [.connection(NFT_CT_STATUS)] + hasAny(of: 0x30)),
-        Phrase("ct status & dnat == 0", [.connection(NFT_CT_STATUS)] + hasNone(of: 0x20)),
-        Phrase("ct status & snat == 0", [.connection(NFT_CT_STATUS)] + hasNone(of: 0x10)),
+        Phrase("ct direction original", [.ct(NFT_CT_DIRECTION), .compare([0])]),
+        Phrase("ct direction reply", [.ct(NFT_CT_DIRECTION), .compare([1])]),
+        Phrase("ct state related", [.ct(NFT_CT_STATE)] + hasAny(of: 0x04)),
+        Phrase("ct state new", [.ct(NFT_CT_STATE)] + hasAny(of: 0x08)),
+        Phrase("ct state invalid,untracked", [.ct(NFT_CT_STATE)] + hasAny(of: 0x41)),
+        Phrase("ct status dnat", [.ct(NFT_CT_STATUS)] + hasAny(of: 0x20)),
+        Phrase("ct status snat", [.ct(NFT_CT_STATUS)] + hasAny(of: 0x10)),
+        Phrase("ct status confirmed", [.ct(NFT_CT_STATUS)] + hasAny(of: 0x08)),
+        Phrase("ct status snat,dnat", [.ct(NFT_CT_STATUS)] + hasAny(of: 0x30)),
+        Phrase("ct status & dnat == 0", [.ct(NFT_CT_STATUS)] + hasNone(of: 0x20)),
+        Phrase("ct status & snat == 0", [.ct(NFT_CT_STATUS)] + hasNone(of: 0x10)),
         Phrase("ip protocol 17", transport: IPPROTO_UDP, [.load(.ipv4Protocol), .compare([17])]),
         Phrase("meta iif 0", [.meta(NFT_META_IIF), .compare([0, 0, 0, 0])]),
         // PACKET_OTHERHOST (linux/if_packet.h).
@@ -156,13 +156,13 @@ struct RuleTranslator {
         case "snat" where skip("to"):
             let isOwnSource = skip("\(ip) saddr")
             expressions.append(isOwnSource ? .load(.source(family)) : .constant(try nextAddress()))
-            expressions.append(.translate(NFT_NAT_SNAT, family))
+            expressions.append(.nat(NFT_NAT_SNAT, family))
         case "dnat" where skip("to"):
             let isOwnDestination = skip("\(ip) daddr")
             expressions.append(isOwnDestination ? .load(.destination(family)) : .constant(try nextAddress()))
-            expressions.append(.translate(NFT_NAT_DNAT, family))
-        case "ct" where skip("original ip daddr"): try compareAddress(.connection(NFT_CT_DST_IP, isReply: false))
-        case "ct" where skip("reply ip saddr"): try compareAddress(.connection(NFT_CT_SRC_IP, isReply: true))
+            expressions.append(.nat(NFT_NAT_DNAT, family))
+        case "ct" where skip("original ip daddr"): try compareAddress(.ct(NFT_CT_DST_IP, isReply: false))
+        case "ct" where skip("reply ip saddr"): try compareAddress(.ct(NFT_CT_SRC_IP, isReply: true))
         case ip where skip("saddr"): try translateAddress(.source(family))
         case ip where skip("daddr"): try translateAddress(.destination(family))
         case "ether" where skip("saddr"): try compareHardwareSource()

@@ -4,7 +4,7 @@ internal import Gossip
 internal import LeaseLedger
 internal import Simulation
 
-/// An honest machine between two steps of the search: what is on its disk. Each step starts the real `AccessKeeper` and
+/// An honest machine between two steps of the search: what is on its disk. Each step starts the real `AccessTracker` and
 /// `LeaseLedger` from it, so every step is also a restart.
 struct AccessMachine: Hashable {
     let index: Int
@@ -42,7 +42,7 @@ struct AccessMachine: Hashable {
 /// A machine during a step.
 struct RunningMachine {
     private var stored: AccessMachine
-    private(set) var keeper: AccessKeeper
+    private(set) var tracker: AccessTracker
     private(set) var ledger: LeaseLedger
     private let mutant: AccessMutant?
     private let stolen: NodeID
@@ -57,7 +57,7 @@ struct RunningMachine {
         stored = machine
         self.stolen = stolen
         self.mutant = mutant
-        keeper = AccessKeeper(
+        tracker = AccessTracker(
             identity: identity, name: "m\(machine.index)", crypto: ModelCryptography(identity, mutant: mutant),
             stored: machine.state, previous: previous)
         ledger = LeaseLedger(
@@ -69,7 +69,7 @@ struct RunningMachine {
 
     var index: Int { stored.index }
     var nodeID: NodeID { ledger.own.nodeID }
-    var edition: Edition? { keeper.isOutside ? nil : keeper.signed.map { Edition($0, keys: keeper.keys) } }
+    var edition: Edition? { tracker.isOutside ? nil : tracker.signed.map { Edition($0, keys: tracker.keys) } }
     /// The records that the machine gossips: its table, and its own record with its voucher.
     var records: [SignedRecord] {
         ledger.table.all + [AccessMachine.record(index + stored.identityOffset, voucher: stored.state?.voucher)]
@@ -82,18 +82,18 @@ struct RunningMachine {
     }
 
     private mutating func applyRoster() {
-        if keeper.roster?.hasRemoved(stolen) == true { stored.hasHeard = true }
-        if mutant != .trustsFirstHop, let authority = keeper.authority {
+        if tracker.roster?.hasRemoved(stolen) == true { stored.hasHeard = true }
+        if mutant != .trustsFirstHop, let authority = tracker.authority {
             _ = ledger.handle(.authority(authority), at: now)
         }
     }
 
     /// - Returns: its answers.
-    @discardableResult mutating func handle(_ input: AccessKeeper.Input) -> [DoorMessage] {
-        let situation = AccessKeeper.Situation(
+    @discardableResult mutating func handle(_ input: AccessTracker.Input) -> [DoorMessage] {
+        let situation = AccessTracker.Situation(
             table: ledger.table, time: .zero, isSynchronised: true, hasMajority: true)
         var answers: [DoorMessage] = []
-        for effect in keeper.handle(input, situation, at: now) {
+        for effect in tracker.handle(input, situation, at: now) {
             switch effect {
             case .send(let message, _): answers.append(message)
             case .save(let state):
@@ -108,11 +108,11 @@ struct RunningMachine {
     }
 
     mutating func change(_ change: AccessChange) {
-        if let edition = try? keeper.draft(change, ledger.table) { handle(.propose(edition)) }
+        if let edition = try? tracker.draft(change, ledger.table) { handle(.propose(edition)) }
     }
 
     mutating func review() {
-        keeper.noteChange(now)
+        tracker.noteChange(now)
         now = now + .seconds(1)
         handle(.tick)
     }
@@ -140,17 +140,18 @@ struct RunningMachine {
 
     /// Compares rosters at the door, until neither has an answer.
     mutating func call(_ other: inout RunningMachine) {
-        if mutant == .rotatesDoorKey, keeper.keys != other.keeper.keys, !keeper.keys.isEmpty, !other.keeper.keys.isEmpty
+        if mutant == .rotatesDoorKey, tracker.keys != other.tracker.keys, !tracker.keys.isEmpty,
+            !other.tracker.keys.isEmpty
         {
             return
         }
-        var messages = [keeper.firstMessage(for: AccessMachine.endpoint(other.index), at: now)].compactMap(\.self)
+        var messages = [tracker.firstMessage(for: AccessMachine.endpoint(other.index), at: now)].compactMap(\.self)
         while !messages.isEmpty { messages = receive(other.receive(messages, from: index), from: other.index) }
     }
 
     mutating func receive(_ messages: [DoorMessage], from sender: Int) -> [DoorMessage] {
         messages.flatMap { message -> [DoorMessage] in
-            if mutant == .ignoresForks, keeper.isAdmin, case .grant = message { return [] }
+            if mutant == .ignoresForks, tracker.isAdmin, case .grant = message { return [] }
             return handle(.message(message, from: AccessMachine.endpoint(sender)))
         }
     }

@@ -105,7 +105,7 @@ struct AccessSearch {
             if index != admin.index { admin.call(&member) }
             return index == admin.index ? admin.disk : member.disk
         }
-        if scenario.hasNewcomer, let anchor = admin.keeper.anchor, case let identity = AccessMachine.identity(3) {
+        if scenario.hasNewcomer, let anchor = admin.tracker.anchor, case let identity = AccessMachine.identity(3) {
             let voucher = ModelCryptography(identity).voucher(for: identity.nodeID, invitationSeed: Self.seeds.newcomer)
             disks.append(AccessMachine(index: 3, state: AccessState(anchor: anchor, voucher: voucher)))
         }
@@ -151,7 +151,7 @@ struct AccessSearch {
         }
         if let known = moves[disk]?[move] { return known }
         var machine = start(machines[disk].disk)
-        let roster = machine.keeper.roster ?? editions[0].roster
+        let roster = machine.tracker.roster ?? editions[0].roster
         func press(_ edition: Edition) {
             let key = machines[disk].disk.identity.publicKey
             _ = machine.receive(
@@ -200,7 +200,7 @@ struct AccessSearch {
         if meetings[pair] == nil {
             var (one, other) = (start(machines[pair[0]].disk), start(machines[pair[1]].disk))
             one.call(&other)
-            if one.keeper.keys == other.keeper.keys, !one.keeper.isOutside { other.merge(one.records) }
+            if one.tracker.keys == other.tracker.keys, !one.tracker.isOutside { other.merge(one.records) }
             let after = [intern(one.disk), intern(other.disk)]
             meetings[pair] = after
         }
@@ -298,22 +298,22 @@ struct AccessSearch {
                 call(guest, admin)
             }
             for _ in 0..<2 { call(member, admin) }
-            guard running[admin].keeper.isAdmin, running[member].keeper.keys == running[admin].keeper.keys else {
+            guard running[admin].tracker.isAdmin, running[member].tracker.keys == running[admin].tracker.keys else {
                 return true
             }
             running[admin].merge(running[member].records)
             call(guest, member)
-            if running[guest].keeper.keys == running[member].keeper.keys { return true }
+            if running[guest].tracker.keys == running[member].tracker.keys { return true }
             var receiver = running[admin]
             running[member].report(to: &receiver)
             running[admin] = receiver
             // A removed machine shows in the roster itself.
-            let isShown = receiver.keeper.waiting.contains { $0.nodeID == node }
-            guard isShown || receiver.keeper.roster?.hasRemoved(node) == true else { return false }
+            let isShown = receiver.tracker.waiting.contains { $0.nodeID == node }
+            guard isShown || receiver.tracker.roster?.hasRemoved(node) == true else { return false }
             running[admin].change(.approve(node, undoingRemoval: true))
             call(admin, member)
             call(guest, member)
-            return running[guest].keeper.keys == running[member].keeper.keys
+            return running[guest].tracker.keys == running[member].tracker.keys
         }
         let result = isAdmitted()
         admissions[disks] = result

@@ -1,6 +1,5 @@
 internal import Addressing
 internal import ControlAPI
-internal import Diagnosis
 internal import Formats
 internal import Inspection
 

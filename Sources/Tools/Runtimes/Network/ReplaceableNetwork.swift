@@ -1,5 +1,4 @@
 internal import Addressing
-internal import Diagnosis
 internal import Formats
 internal import StateFiles
 

@@ -255,7 +255,7 @@ extension FirewalldZones.Zone {
 }
 
 /// Keeps a network's settings in firewalld, which forgets them when it is reloaded.
-struct FirewalldKeeper {
+struct FirewalldDriver {
     /// The settings that were last found in place, and firewalld's table at that time. firewall-cmd takes half a
     /// second, so it is asked again only if either has changed.
     private var kept: (services: FirewalldServices, alternatives: [String], table: [FirewallTable.Rule])?

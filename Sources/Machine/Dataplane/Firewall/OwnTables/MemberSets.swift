@@ -63,7 +63,7 @@ package final class MemberSets: Sendable {
 
     subscript(family: IPFamily) -> MemberSets { family == .v6 ? ipv6 ?? self : self }
 
-    /// A failure is left to the keeper, which the change that caused it has called.
+    /// A failure is left to the driver, which the change that caused it has called.
     /// - Parameter keepsUnknown: whether elements that an earlier instance left stay, as its routes do.
     package func admit(_ ingress: Ingress, keepsUnknown: Bool) {
         ipv6?.admit(ingress, keepsUnknown: keepsUnknown)
@@ -81,7 +81,7 @@ package final class MemberSets: Sendable {
         }
     }
 
-    /// Replaces the elements of `Name.containers`. A failure is left to the keeper.
+    /// Replaces the elements of `Name.containers`. A failure is left to the driver.
     package func admit(containers: Set<AnyIPAddress>) {
         ipv6?.admit(containers: containers)
         state.withLock { state in

@@ -10,7 +10,7 @@ struct SecondVXLANTunnel: Tunnel {
     private(set) var vxlan: VXLANTunnel
     var traits: TunnelTraits { vxlan.traits }
 
-    static func makeKeeper(_ kernel: KernelSession) -> any TunnelKeeper { VXLANKeeper(kernel, isSecond: true) }
+    static func makeDriver(_ kernel: KernelSession) -> any TunnelDriver { VXLANDriver(kernel, isSecond: true) }
 
     init?(_ configuration: DataplaneConfiguration) {
         guard let address = configuration.secondAddress, let vxlan = VXLANTunnel(configuration, from: address) else {

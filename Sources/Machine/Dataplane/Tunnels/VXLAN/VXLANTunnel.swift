@@ -34,7 +34,7 @@ struct VXLANTunnel: Tunnel {
         }
     }
 
-    static func makeKeeper(_ kernel: KernelSession) -> any TunnelKeeper { VXLANKeeper(kernel, isSecond: false) }
+    static func makeDriver(_ kernel: KernelSession) -> any TunnelDriver { VXLANDriver(kernel, isSecond: false) }
 
     init?(_ configuration: DataplaneConfiguration) { self.init(configuration, from: nil) }
 

@@ -19,7 +19,7 @@ struct WireGuardTunnel: Tunnel {
 
     static func roamingPort(of node: NodeRecord) -> UInt16? { node.wireGuard?.port }
 
-    static func makeKeeper(_ kernel: KernelSession) -> any TunnelKeeper { WireGuardKeeper(kernel) }
+    static func makeDriver(_ kernel: KernelSession) -> any TunnelDriver { WireGuardDriver(kernel) }
 
     init?(_ configuration: DataplaneConfiguration) {
         guard let options = configuration.wireGuard else { return nil }

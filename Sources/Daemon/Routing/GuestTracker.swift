@@ -14,7 +14,7 @@ package struct GuestReading: Sendable {
 
 /// Tracks this machine's guests: which are listed in the file, which are suspended, which have firewall rules, and
 /// which are reachable.
-struct GuestKeeper: Sendable {
+struct GuestTracker: Sendable {
     enum Effect: Equatable {
         /// Publish this edition in the node's record, so that an older copy of the file is recognised.
         case publish(GuestEdition)

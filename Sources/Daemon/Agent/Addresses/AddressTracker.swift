@@ -7,7 +7,7 @@ internal import Settings
 
 /// Owns this machine's addresses. It keeps gossip, the node's record and the multicast groups equal to them, and has
 /// `Discovery` search the LANs that they lie in. Pure.
-struct AddressKeeper: Sendable {
+struct AddressTracker: Sendable {
     enum Input {
         /// The node has started, or has learnt the cluster's settings.
         case publish

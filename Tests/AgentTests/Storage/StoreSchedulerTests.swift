@@ -7,24 +7,25 @@ import Testing
 @testable import Agent
 
 /// What is written to the store, and when, tested without a disk.
-@Suite struct StoreKeeperTests {
-    /// A keeper on virtual time, and a disk that works or fails.
+@Suite struct StoreSchedulerTests {
+    /// A scheduler on virtual time, and a disk that works or fails.
     private struct Bench {
-        var keeper: StoreKeeper
+        var scheduler: StoreScheduler
         var now = Instant(nanoseconds: 1 << 40)
         var problem: String?
         private(set) var own: [OwnState] = []
-        private(set) var batches: [StoreKeeper.Batch] = []
+        private(set) var batches: [StoreScheduler.Batch] = []
         private(set) var committed: [UInt64] = []
         private(set) var messages: [String] = []
 
         init(mayPublish: Bool = true, revocations: Set<Revocation> = [], hasPeers: Bool = true) {
-            keeper = StoreKeeper(own: OwnState(nodeID: NodeID(bits: 1)), revocations: revocations, hasPeers: hasPeers)
+            scheduler = StoreScheduler(
+                own: OwnState(nodeID: NodeID(bits: 1)), revocations: revocations, hasPeers: hasPeers)
             if mayPublish { give(.mayPublish) }
         }
 
-        mutating func give(_ input: StoreKeeper.Input) {
-            for effect in keeper.handle(input, at: now) {
+        mutating func give(_ input: StoreScheduler.Input) {
+            for effect in scheduler.handle(input, at: now) {
                 switch effect {
                 case .writeOwn(let state):
                     own.append(state)
@@ -53,7 +54,7 @@ import Testing
         /// Lets time pass and ticks at each deadline.
         mutating func run(for span: Duration) {
             let end = now + span
-            while let next = keeper.nextDeadline, next <= end {
+            while let next = scheduler.nextDeadline, next <= end {
                 now = max(now, next)
                 give(.tick)
             }
@@ -127,7 +128,7 @@ import Testing
         bench.run(for: .seconds(5))
         #expect(bench.committed == [6], "the later record replaces the first")
         #expect(bench.messages == ["the disk is full", "recovered"])
-        #expect(bench.keeper.problem == nil)
+        #expect(bench.scheduler.problem == nil)
     }
 
     @Test func `nothing is published while another network on this machine may be in the way`() throws {

@@ -11,7 +11,7 @@ package import LeaseLedger
 /// The admin saves a version before it publishes it. Other machines apply it at once, so that a failing disk cannot
 /// keep a removed machine in the cluster. A record shows a version once it is saved and in force, which `--wait` relies
 /// on.
-package struct AccessKeeper: Sendable {
+package struct AccessTracker: Sendable {
     /// The node's view of the cluster when an input arrives.
     package struct Situation {
         package var table: RecordTable

@@ -8,7 +8,7 @@ internal import Synchronization
 /// nft loads the table as planned. If nft is old or missing, crashes, hangs or refuses a rule, feltd writes a fallback
 /// over netlink: the same rules without `PacketFilter.pairsSenders`. That also shows which parts the kernel refuses. If
 /// the filter can do without them, they are left out, and nft tries again.
-struct TrafficTableKeeper {
+struct TrafficTableDriver {
     struct Outcome {
         var isChanged = false
         /// Whether the kernel's table lacks the planned pairs of senders and sources.
@@ -216,7 +216,7 @@ struct TrafficTableKeeper {
     }
 }
 
-/// Puts the fallback in place of a table that is removed while its keeper waits for a tool. The next check, which the
+/// Puts the fallback in place of a table that is removed while its driver waits for a tool. The next check, which the
 /// removal has caused, sees to the rest.
 final class TableRescue: Sendable {
     private let members: MemberSets

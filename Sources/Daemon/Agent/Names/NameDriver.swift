@@ -12,7 +12,7 @@ internal import StateFiles
 /// Keeps this machine's list equal to names.d, and the hosts files equal to all lists.
 ///
 /// Create and use it on one thread; calls block on files.
-struct NameKeeper {
+struct NameDriver {
     /// The daemon's state, as far as names depend on it.
     struct Situation: Equatable, Sendable {
         var ownName: String

@@ -3,7 +3,7 @@ internal import LeaseLedger
 package import Netlink
 
 /// Keeps the WireGuard device.
-final class WireGuardKeeper: TunnelKeeper {
+final class WireGuardDriver: TunnelDriver {
     private let kernel: KernelSession
     fileprivate var peers = WireGuardPeers()
     /// Whether a device that is no longer wanted has been looked for.
@@ -117,8 +117,8 @@ extension DataplaneDriver {
 
     /// Has the next packet for a peer without a session start a handshake at once.
     package func restartHandshake(with key: [UInt8], of instance: Instance) throws(DataplaneError) {
-        guard let (keeper, index) = try wireGuardKeeper(of: instance) else { return }
-        try keeper.peers.restartHandshake(with: key, on: index)
+        guard let (driver, index) = try wireGuardDriver(of: instance) else { return }
+        try driver.peers.restartHandshake(with: key, on: index)
     }
 
     /// A UDP port for a device whose packets travel through gossip's port. No peer sees it, so it stays clear of 51820,
@@ -133,15 +133,15 @@ extension DataplaneDriver {
     }
 
     private func wireGuardDevice(of instance: Instance) throws(DataplaneError) -> WireGuardDevice? {
-        guard let (keeper, index) = try wireGuardKeeper(of: instance) else { return nil }
-        try keeper.peers.read(index)
-        return keeper.peers.device
+        guard let (driver, index) = try wireGuardDriver(of: instance) else { return nil }
+        try driver.peers.read(index)
+        return driver.peers.device
     }
 
-    private func wireGuardKeeper(of instance: Instance) throws(DataplaneError) -> (WireGuardKeeper, index: Int32)? {
-        guard let keeper = keepers[.wireGuard] as? WireGuardKeeper,
+    private func wireGuardDriver(of instance: Instance) throws(DataplaneError) -> (WireGuardDriver, index: Int32)? {
+        guard let driver = drivers[.wireGuard] as? WireGuardDriver,
             let device = try kernel.link(named: instance.wireGuardDevice), device.kind == WireGuardTunnel.deviceKind
         else { return nil }
-        return (keeper, device.index)
+        return (driver, device.index)
     }
 }

@@ -5,7 +5,7 @@ package import Netlink
 /// Keeps the clients' WireGuard device and its peers.
 ///
 /// It is not the peers' device: that one's key changes at each boot, which would void every client's configuration.
-final class ClientKeeper {
+final class ClientDriver {
     /// The reason why clients cannot connect, and what to do. The rest of the data plane is not affected.
     struct Obstacle: Error, CustomStringConvertible {
         let description: String
@@ -130,7 +130,7 @@ final class ClientKeeper {
 
 extension Link {
     /// The network whose clients use this device. Nil for any other device.
-    var clientNetwork: IPv4Block? { alias.flatMap(ClientKeeper.network) }
+    var clientNetwork: IPv4Block? { alias.flatMap(ClientDriver.network) }
 }
 
 extension DataplaneDriver {

@@ -8,13 +8,13 @@ import Testing
 
 @testable import Dataplane
 
-@Suite(.needs(.namespaces)) struct FirewallKeeperTests {
+@Suite(.needs(.namespaces)) struct FirewallDriverTests {
     private func rules(_ subnet: String = "10.244.89.0/24") throws -> TrafficRules {
         TrafficRules(network: try block("10.244.0.0/16"), ownSubnet: try block(subnet), keepsSources: true)
     }
 
     private func remove(_ network: IPv4Block, of instance: Instance = .unnamed) throws -> Bool {
-        try !FirewallKeeper.clean(network, of: instance).isEmpty
+        try !FirewallDriver.clean(network, of: instance).isEmpty
     }
 
     @Test(arguments: [
@@ -25,54 +25,54 @@ import Testing
     ])
     func `changes of Felt's table are reverted, and other tables stay`(damage: String) throws {
         try inPrivateNamespace {
-            var keeper = TrafficTableKeeper(instance: .unnamed)
-            #expect(try keeper.repair(try rules()))
-            #expect(try !keeper.repair(try rules()))
+            var driver = TrafficTableDriver(instance: .unnamed)
+            #expect(try driver.repair(try rules()))
+            #expect(try !driver.repair(try rules()))
             let before = try shell("nft -s list table ip felt")
             try shell("nft '\(damage)'; nft add table ip other; nft add chain ip other keep")
-            #expect(try keeper.repair(try rules()))
+            #expect(try driver.repair(try rules()))
             #expect(try shell("nft -s list table ip felt") == before)
             #expect(try shell("nft list table ip other").contains("chain keep"))
-            #expect(try !keeper.repair(try rules()))
+            #expect(try !driver.repair(try rules()))
         }
     }
 
     @Test func `a rule that is edited under its comment is restored`() throws {
         try inPrivateNamespace {
-            var keeper = TrafficTableKeeper(instance: .unnamed)
-            #expect(try keeper.repair(try rules()))
+            var driver = TrafficTableDriver(instance: .unnamed)
+            #expect(try driver.repair(try rules()))
             let before = try shell("nft -s list ruleset")
             try shell(
                 "rules=$(nft list ruleset) && nft flush ruleset && echo \"$rules\" | sed s/return/drop/ | nft -f -")
-            #expect(try keeper.repair(try rules()))
+            #expect(try driver.repair(try rules()))
             #expect(try shell("nft -s list ruleset") == before)
         }
     }
 
     @Test func `rules that another program removes right after they were put in place come back`() throws {
         try inPrivateNamespace {
-            var keeper = TrafficTableKeeper(instance: .unnamed)
-            #expect(try keeper.repair(try rules()))
+            var driver = TrafficTableDriver(instance: .unnamed)
+            #expect(try driver.repair(try rules()))
             let before = try shell("nft -s list table ip felt")
             let other = try shell(
                 "for i in $(seq 100); do nft flush chain ip felt sources; done >/dev/null 2>&1 & echo $!")
             while try shell("kill -0 \(other.prefix { $0.isNumber }) 2>/dev/null && echo runs || true") != "" {
-                _ = try keeper.repair(try rules())
+                _ = try driver.repair(try rules())
             }
-            _ = try keeper.repair(try rules())
+            _ = try driver.repair(try rules())
             #expect(try shell("nft -s list table ip felt") == before)
         }
     }
 
     @Test func `a new instance keeps rules that fit, replaces others, and removes unwanted ones`() throws {
         try inPrivateNamespace {
-            var keeper = TrafficTableKeeper(instance: .unnamed)
-            #expect(try keeper.repair(try rules()))
+            var driver = TrafficTableDriver(instance: .unnamed)
+            #expect(try driver.repair(try rules()))
             let handles = try shell("nft -a list table ip felt")
-            var restarted = TrafficTableKeeper(instance: .unnamed)
+            var restarted = TrafficTableDriver(instance: .unnamed)
             #expect(try !restarted.repair(try rules()))
             #expect(try shell("nft -a list table ip felt") == handles)
-            var moved = TrafficTableKeeper(instance: .unnamed)
+            var moved = TrafficTableDriver(instance: .unnamed)
             #expect(try moved.repair(try rules("10.244.7.0/24")))
             #expect(try shell("nft list table ip felt").contains("10.244.7.0/24"))
             #expect(try remove(try block("10.244.0.0/16")))
@@ -86,21 +86,21 @@ import Testing
             let second = TrafficRules(network: try block("10.245.0.0/16"), ownSubnet: try block("10.245.7.0/24"))
             let third = TrafficRules(network: try block("10.246.0.0/16"), ownSubnet: try block("10.246.7.0/24"))
             let shop = try Instance(parsing: "shop")
-            var keepers = [Instance.unnamed, .unnamed, shop].map { TrafficTableKeeper(instance: $0) }
+            var drivers = [Instance.unnamed, .unnamed, shop].map { TrafficTableDriver(instance: $0) }
             let all = [try rules(), second, third]
-            for (index, rules) in all.enumerated() { #expect(try keepers[index].repair(rules)) }
+            for (index, rules) in all.enumerated() { #expect(try drivers[index].repair(rules)) }
             let before = try shell("nft -a list ruleset")
             for table in ["felt", "felt-10.245.0.0-16", "felt-shop"] { #expect(before.contains("table ip \(table) {")) }
             // Now, and again after a restart.
             for _ in 0..<2 {
-                for (index, rules) in all.enumerated() { #expect(try !keepers[index].repair(rules)) }
-                keepers = [Instance.unnamed, .unnamed, shop].map { TrafficTableKeeper(instance: $0) }
+                for (index, rules) in all.enumerated() { #expect(try !drivers[index].repair(rules)) }
+                drivers = [Instance.unnamed, .unnamed, shop].map { TrafficTableDriver(instance: $0) }
             }
             #expect(try shell("nft -a list ruleset") == before)
             // A network without rules has none to remove.
             #expect(try !remove(try block("10.247.0.0/16")))
             #expect(try remove(try block("10.244.0.0/16")))
-            #expect(try !keepers[1].repair(second) && !keepers[2].repair(third))
+            #expect(try !drivers[1].repair(second) && !drivers[2].repair(third))
             #expect(try remove(second.identity) && remove(third.identity, of: shop))
             #expect(try shell("nft list ruleset") == "")
         }
@@ -121,15 +121,15 @@ import Testing
             rules.filter = PacketFilter(own, allowed: [try block("0.0.0.0/0"), try block("192.0.2.1/32")])
             rules.interfaces.uplinks = ["a\"b"]
             let (first, second) = (MemberSets(), MemberSets())
-            var keeper = TrafficTableKeeper(instance: .unnamed, members: first)
-            #expect(try keeper.repair(rules))
+            var driver = TrafficTableDriver(instance: .unnamed, members: first)
+            #expect(try driver.repair(rules))
             first.admit(try ingress(2_500), keepsUnknown: false)
-            #expect(try count() == 2_500 && !keeper.repair(rules))
+            #expect(try count() == 2_500 && !driver.repair(rules))
 
-            keeper = TrafficTableKeeper(instance: .unnamed, members: second)
+            driver = TrafficTableDriver(instance: .unnamed, members: second)
             second.admit(try ingress(2), keepsUnknown: true)
             rules.masquerades = false
-            #expect(try keeper.repair(rules) && count() == 2_500)
+            #expect(try driver.repair(rules) && count() == 2_500)
             second.admit(try ingress(1), keepsUnknown: true)
             #expect(try count() == 2_499)
             second.admit(try ingress(1), keepsUnknown: false)
@@ -175,7 +175,7 @@ import Testing
     }
 }
 
-extension TrafficTableKeeper {
+extension TrafficTableDriver {
     fileprivate init(instance: Instance) { self.init(instance: instance, members: MemberSets()) }
 
     /// - Returns: whether anything was changed.

@@ -6,10 +6,10 @@ import Testing
 @testable import Keys
 
 /// How key rings spread, on virtual time and without a network or a disk.
-@Suite struct KeyKeeperTests {
+@Suite struct KeyTrackerTests {
     /// Nodes that receive each other's messages. Each has its ring on a disk of its own.
     private struct Cluster {
-        var keepers: [KeyKeeper]
+        var trackers: [KeyTracker]
         var now = Instant(nanoseconds: 1 << 40)
         var failingDisks: Set<Int> = []
         var timeout = Duration.zero
@@ -17,58 +17,58 @@ import Testing
 
         init(nodes: Int, ring: KeyRing) {
             let file = KeyRingFile(clusterID: 1, state: KeyRingState(ring))
-            keepers = (0..<nodes).map { KeyKeeper(file: file, randomSeed: UInt64($0)) }
+            trackers = (0..<nodes).map { KeyTracker(file: file, randomSeed: UInt64($0)) }
         }
 
-        func peer(_ index: Int) -> KeyKeeper.Peer {
+        func peer(_ index: Int) -> KeyTracker.Peer {
             let address = AnyIPAddress.v4(IPv4Address(bits: UInt32(index)))
-            return KeyKeeper.Peer(
+            return KeyTracker.Peer(
                 nodeID: NodeID(bits: UInt128(index + 1)),
                 endpoint: Endpoint(address: address, port: 1),
-                security: NodeSecurity(agreementKey: [], keyIDs: keepers[index].state?.ids.map(\.bits) ?? []),
+                security: NodeSecurity(agreementKey: [], keyIDs: trackers[index].state?.ids.map(\.bits) ?? []),
                 timeout: timeout)
         }
 
-        private func others(than index: Int) -> [KeyKeeper.Peer] {
-            keepers.indices.filter { $0 != index }.map(peer)
+        private func others(than index: Int) -> [KeyTracker.Peer] {
+            trackers.indices.filter { $0 != index }.map(peer)
         }
 
         mutating func change(_ index: Int, _ body: (inout KeyRingState) throws -> Void) throws {
-            let ring = try #require(try keepers[index].change { try body(&$0.state) })
+            let ring = try #require(try trackers[index].change { try body(&$0.state) })
             try give(.saved(ring), to: index)
         }
 
-        mutating func give(_ input: KeyKeeper.Input, to index: Int) throws {
-            for effect in keepers[index].handle(input, at: now) {
+        mutating func give(_ input: KeyTracker.Input, to index: Int) throws {
+            for effect in trackers[index].handle(input, at: now) {
                 switch effect {
                 case .save(let ring): try give(failingDisks.contains(index) ? .saveFailed : .saved(ring), to: index)
                 case .use:
-                    for other in keepers.indices where other != index {
+                    for other in trackers.indices where other != index {
                         try give(.peersChanged([peer(index)]), to: other)
                     }
                 case .pass(let ring, let peer, let key):
                     passed += 1
                     let other = Int(peer.endpoint.address.v4?.bits ?? 0)
-                    #expect(keepers[other].state?.ids.contains(key) == true, "the peer can open it")
+                    #expect(trackers[other].state?.ids.contains(key) == true, "the peer can open it")
                     try give(.received(ring, from: self.peer(index).nodeID), to: other)
                 case .notify: break
                 }
             }
         }
 
-        /// Ticks each keeper at its deadlines.
+        /// Ticks each tracker at its deadlines.
         mutating func run(for span: Duration) throws {
             let end = now + span
-            while let next = keepers.compactMap(\.nextDeadline).min(), next <= end {
+            while let next = trackers.compactMap(\.nextDeadline).min(), next <= end {
                 now = max(now, next)
-                for index in keepers.indices where keepers[index].nextDeadline.map({ $0 <= now }) == true {
+                for index in trackers.indices where trackers[index].nextDeadline.map({ $0 <= now }) == true {
                     try give(.tick(live: others(than: index)), to: index)
                 }
             }
             now = end
         }
 
-        var rings: Set<[KeyID]> { Set(keepers.map { $0.state?.ids ?? [] }) }
+        var rings: Set<[KeyID]> { Set(trackers.map { $0.state?.ids ?? [] }) }
     }
 
     @Test func `a machine that joins after a rotation gets the ring's history`() throws {
@@ -82,9 +82,9 @@ import Testing
             try $0.remove(old.id)
         }
         let fromToken = KeyRingFile(clusterID: 1, state: KeyRingState(KeyRing(sealing: new)))
-        cluster.keepers[1] = KeyKeeper(file: fromToken, randomSeed: 1)
+        cluster.trackers[1] = KeyTracker(file: fromToken, randomSeed: 1)
         try cluster.give(.welcomed(cluster.peer(1)), to: 0)
-        #expect(cluster.keepers[1].state == cluster.keepers[0].state)
+        #expect(cluster.trackers[1].state == cluster.trackers[0].state)
     }
 
     @Test(arguments: [(0, 6), (5, 2)])
@@ -110,7 +110,7 @@ import Testing
         try cluster.change(nodes / 2) { try $0.remove(old.id) }
         try cluster.run(for: .seconds(60))
         #expect(cluster.rings == [[new.id]])
-        #expect(cluster.keepers.allSatisfy { $0.nextDeadline == nil })
+        #expect(cluster.trackers.allSatisfy { $0.nextDeadline == nil })
     }
 
     @Test func `a ring is used once it is on disk, and a failed write is retried`() throws {
@@ -119,7 +119,7 @@ import Testing
         cluster.failingDisks = [1]
         try cluster.change(0) { try $0.add(new) }
         try cluster.run(for: .seconds(30))
-        #expect(cluster.keepers[1].state?.ids == [old.id])
+        #expect(cluster.trackers[1].state?.ids == [old.id])
         cluster.failingDisks = []
         try cluster.run(for: .seconds(3))
         #expect(cluster.rings == [[old.id, new.id]])
@@ -128,9 +128,9 @@ import Testing
     @Test func `an operator's change that could not be saved does not take effect later`() throws {
         let (old, new) = (ClusterKey(), ClusterKey())
         var cluster = Cluster(nodes: 2, ring: KeyRing(sealing: old))
-        let changed = try #require(try cluster.keepers[0].change { try $0.state.add(new) })
+        let changed = try #require(try cluster.trackers[0].change { try $0.state.add(new) })
         try cluster.give(.saveFailed, to: 0)
-        cluster.keepers[0].undo(changed)
+        cluster.trackers[0].undo(changed)
         try cluster.run(for: .seconds(60))
         #expect(cluster.rings == [[old.id]])
     }
@@ -138,12 +138,12 @@ import Testing
     @Test func `a node that is banned between two batches does not get the ring`() throws {
         let (old, new) = (ClusterKey(), ClusterKey())
         var cluster = Cluster(nodes: 100, ring: KeyRing(sealing: old))
-        let changed = try #require(try cluster.keepers[0].change { try $0.state.add(new) })
-        _ = cluster.keepers[0].handle(.saved(changed), at: cluster.now)
+        let changed = try #require(try cluster.trackers[0].change { try $0.state.add(new) })
+        _ = cluster.trackers[0].handle(.saved(changed), at: cluster.now)
         var (live, recipients) = ((1..<100).map(cluster.peer), Set<NodeID>())
         for _ in 0..<10 {
             cluster.now = cluster.now + .milliseconds(20)
-            let effects = cluster.keepers[0].handle(.tick(live: live), at: cluster.now)
+            let effects = cluster.trackers[0].handle(.tick(live: live), at: cluster.now)
             let sent = effects.compactMap { if case .pass(_, let peer, _) = $0 { peer.nodeID } else { nil } }
             #expect(sent.allSatisfy { nodeID in live.contains { $0.nodeID == nodeID } })
             recipients.formUnion(sent)
@@ -165,7 +165,7 @@ import Testing
         var peer = cluster.peer(0)
         peer.security.keyIDs = [old.id.bits]
         func answers() -> [KeyID] {
-            cluster.keepers[0].handle(.heard(peer, key: old.id), at: cluster.now).compactMap {
+            cluster.trackers[0].handle(.heard(peer, key: old.id), at: cluster.now).compactMap {
                 if case .pass(_, _, let key) = $0 { key } else { nil }
             }
         }
@@ -178,18 +178,18 @@ import Testing
     @Test func `under a key that is being retired only known nodes are heard`() throws {
         let (old, new) = (ClusterKey(), ClusterKey())
         var cluster = Cluster(nodes: 1, ring: KeyRing(sealing: old))
-        var admitted = cluster.keepers[0].admits(old.id, isKnown: false)
+        var admitted = cluster.trackers[0].admits(old.id, isKnown: false)
         #expect(admitted, "it is the cluster's key")
         try cluster.change(0) { ring in
             try ring.add(new)
             try ring.use(new.id)
         }
-        admitted = cluster.keepers[0].admits(old.id, isKnown: false)
+        admitted = cluster.trackers[0].admits(old.id, isKnown: false)
         #expect(!admitted)
         for (key, isKnown) in [(old.id, true), (new.id, false)] {
-            admitted = cluster.keepers[0].admits(key, isKnown: isKnown)
+            admitted = cluster.trackers[0].admits(key, isKnown: isKnown)
             #expect(admitted)
         }
-        #expect(cluster.keepers[0].outdatedUnknown == 1)
+        #expect(cluster.trackers[0].outdatedUnknown == 1)
     }
 }

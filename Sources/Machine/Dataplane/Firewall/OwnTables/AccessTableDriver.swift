@@ -2,7 +2,7 @@ internal import Addressing
 internal import Netlink
 
 /// Keeps the table of `AccessRules` in place, or else a `Barrier` that cuts this machine's containers off.
-struct AccessTableKeeper {
+struct AccessTableDriver {
     private let instance: Instance
     private let bridges: TrustedBridges
     /// The table's contents as they were last written or found in place.

@@ -4,13 +4,13 @@ internal import LeaseLedger
 internal import Netlink
 
 /// Keeps the VXLAN device. An existing device that fits is adopted as it is, and one that does not fit is replaced.
-final class VXLANKeeper: TunnelKeeper {
+final class VXLANDriver: TunnelDriver {
     private let kernel: KernelSession
     /// The index of the device in use. It stays the same if the device is renamed.
     private var deviceIndex: Int32?
     /// Whether devices of an earlier instance have been looked for.
     private var hasSwept: Bool
-    /// Whether this keeper serves the `SecondVXLANTunnel`. The first keeper looks for an earlier instance's devices for
+    /// Whether this driver serves the `SecondVXLANTunnel`. The first driver looks for an earlier instance's devices for
     /// both.
     private let isSecond: Bool
     /// Whether the kernel has been seen with nftables. A module may still be installed later.
@@ -26,7 +26,7 @@ final class VXLANKeeper: TunnelKeeper {
         isSecond ? SecondVXLANTunnel.offered(in: configuration)?.vxlan : VXLANTunnel.offered(in: configuration)
     }
 
-    /// The machine's VXLAN devices, without that of this network's other keeper.
+    /// The machine's VXLAN devices, without that of this network's other driver.
     private func devices(_ configuration: DataplaneConfiguration) throws(DataplaneError) -> TunnelDevices {
         var found = try kernel.withSocket {
             try $0.tunnelDevices(of: configuration.ownership, kind: VXLANTunnel.deviceKind, known: deviceIndex)

@@ -9,7 +9,7 @@ internal import LeaseLedger
 /// in the same way, so the last operation reaches every node, and a node that was away catches up when it is heard
 /// again. A ring is saved to the disk before it is used. Pure: the daemon carries out the effects and returns their
 /// results as inputs.
-struct KeyKeeper: Sendable {
+struct KeyTracker: Sendable {
     /// A peer, and the keys that its record shows.
     struct Peer: Hashable, Sendable {
         var nodeID: NodeID

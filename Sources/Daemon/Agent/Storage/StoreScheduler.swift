@@ -8,7 +8,7 @@ internal import LeaseStore
 /// The node's own state is written at once, because the ledger publishes a record only once it is on the disk. Peers'
 /// records and the journal are written in batches. What could not be written is written later. Pure: the daemon carries
 /// out the effects and returns their results as inputs.
-struct StoreKeeper: Sendable {
+struct StoreScheduler: Sendable {
     enum Input {
         /// The ledger waits until this record is on the disk.
         case commit(OwnCommit, tenureSeconds: Int64, time: ClusterTime)
@@ -260,7 +260,7 @@ struct StoreKeeper: Sendable {
     }
 }
 
-extension StoreKeeper.Batch {
+extension StoreScheduler.Batch {
     /// The peers' rows as they are now, and the members that were evicted. Banned ones stay, for their names.
     func rows(in gossip: Gossip) -> (rows: [StoredPeer], gone: [NodeID]) {
         let table = gossip.ledger?.table

@@ -5,16 +5,16 @@ package import Netlink
 /// Keeps the rules of a plan in place, and does not touch them if they are.
 ///
 /// Create and use it on one thread; calls block until the tools have ended.
-package struct FirewallKeeper {
+package struct FirewallDriver {
     private let instance: Instance
     private let members: MemberSets
     private let bridges: TrustedBridges
-    private var tables: TrafficTableKeeper
+    private var tables: TrafficTableDriver
     private var bootRules: BootRules?
-    private var access: AccessTableKeeper
+    private var access: AccessTableDriver
     /// The families whose filter vouched for sources at the last check.
     private var vouching: Set<IPFamily> = []
-    private var firewalld: [IPFamily: FirewalldKeeper] = [:]
+    private var firewalld: [IPFamily: FirewalldDriver] = [:]
     /// The families whose table lacked the pairs of senders and sources at the last check.
     private var unpaired: Set<IPFamily> = []
     /// The plan and the interfaces with which the last check of each family began.
@@ -46,8 +46,8 @@ package struct FirewallKeeper {
         self.members = members
         self.bridges = bridges
         self.bootRules = bootRules
-        tables = TrafficTableKeeper(instance: instance, members: members, bridges: bridges)
-        access = AccessTableKeeper(instance: instance, bridges: bridges)
+        tables = TrafficTableDriver(instance: instance, members: members, bridges: bridges)
+        access = AccessTableDriver(instance: instance, bridges: bridges)
     }
 
     /// Whether the machine's interfaces or the members need other rules than at the last check. Starts no program.
@@ -114,7 +114,7 @@ package struct FirewallKeeper {
         }
         if !unpaired.isEmpty, plan.filter?.vouchesForSources == false {
             note =
-                "keeps strangers out, but \(TrafficTableKeeper.lossOfPairs): this nft is too old for one of its rules; "
+                "keeps strangers out, but \(TrafficTableDriver.lossOfPairs): this nft is too old for one of its rules; "
                 + "upgrade nftables, or else the operating system, to get 1.0.3 or later, and restart feltd"
         }
         return isChanged
@@ -160,7 +160,7 @@ package struct FirewallKeeper {
     ) throws(FirewallError) -> Bool {
         let (family, interfaces) = (plan.network.family, try self.interfaces(for: plan))
         checked[family] = (plan, interfaces)
-        let timeout = mayHurry && RulesTable.names(family).isEmpty ? TrafficTableKeeper.timeout : nil
+        let timeout = mayHurry && RulesTable.names(family).isEmpty ? TrafficTableDriver.timeout : nil
         let others = FirewallSnapshot(for: plan, on: interfaces, timeout: timeout)
         if family == .v4 { ipv4 = others }
 
@@ -189,7 +189,7 @@ package struct FirewallKeeper {
         let needsGuard = interfaces.guardsAll
         if !needsGuard { attempt { try checked[family]?.interfaces.ipv6Forwarding?.apply() == true } }
         // Our own table comes first: it guards against what the other steps let in.
-        var outcome = TrafficTableKeeper.Outcome()
+        var outcome = TrafficTableDriver.Outcome()
         let isGuarded = attempt {
             outcome = try tables.keep(rules)
             return outcome.isChanged
@@ -226,7 +226,7 @@ package struct FirewallKeeper {
             }
             if others.hidesFilter { problem = problem ?? Self.hiddenFilter(family) }
             if others.present.canConfigureFirewalld {
-                attempt { try firewalld[family, default: FirewalldKeeper()].keep(plan, on: interfaces) }
+                attempt { try firewalld[family, default: FirewalldDriver()].keep(plan, on: interfaces) }
             }
         } else if !swept.contains(family), attempt({ try !plan.runtimes.remove(among: others.present).isEmpty }) {
             swept.insert(family)
@@ -268,7 +268,7 @@ package struct FirewallKeeper {
         var networks = Set([network].compactMap(\.self))
         if network == nil, others.usesTables { networks = try IPTables.read().networks }
         var found = try NameDiversion.remove(network, of: instance, dryRun: dryRun)
-        found += try AccessTableKeeper.clean(network, of: instance, dryRun: dryRun)
+        found += try AccessTableDriver.clean(network, of: instance, dryRun: dryRun)
         found += try DockerIsolation.remove(network, of: instance, dryRun: dryRun)
         found += try cleanIPv6(network, ipv6Network, of: instance, dryRun: dryRun)
         for network in networks {

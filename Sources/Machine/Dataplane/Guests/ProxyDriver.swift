@@ -4,7 +4,7 @@ internal import Netlink
 
 /// Keeps the proxy entries through which containers on a bridge find the guests. Unlike the machine's own addresses, these
 /// are answered whatever `arp_ignore` says.
-final class ProxyKeeper {
+final class ProxyDriver {
     private let kernel: KernelSession
     /// Whether the kernel may still have proxy entries of this network. False spares a machine without guests the
     /// look-up.

@@ -44,6 +44,25 @@ import Testing
         #expect(fleet.rows[2].problemWords == "has no path to shop2; cannot write its store")
     }
 
+    @Test func `a line holds the faults that decide the exit status`() {
+        let members = cluster.members
+        let reports = [
+            report(members[1], to: [fault(to: members[2], "lost")]),
+            report(members[2], problems: [.store], to: [fault(to: members[1], "lost")]),
+        ]
+        let fleet = fleet(members, reports)
+        #expect(fleet.faultGroups.map(\.faults.count) == [2, 1])
+        #expect(Set(fleet.faultGroups.flatMap(\.faults)) == Set(fleet.faults))
+        #expect(fleet.faults.counted.map(\.fails) == [true, true, true])
+    }
+
+    @Test func `no fault counts for a machine whose report says that it has left`() {
+        let members = cluster.members
+        let fleet = fleet(members, [report(members[1], problems: [.departed], to: [fault(to: members[2], "lost")])])
+        #expect(fleet.faults.map(\.code) == ["no-path"])
+        #expect(fleet.faults.counted.isEmpty)
+    }
+
     @Test func `one closed firewall among 200 machines is one fault`() {
         let members = FakeCluster(size: 200).members.filter { $0.liveness == .alive }
         let closed = members[9]

@@ -12,7 +12,6 @@ extension Fault {
         self.init(
             machines: [Machine(row)], code: problem.code, text: text ?? problem.text, fix: row.fix(of: problem),
             fails: problem.failsStatus && row.report != nil)
-        counts = !row.has(.departed)
     }
 
     init(onlyListed machine: AccessInfo.Machine) {
@@ -20,6 +19,14 @@ extension Fault {
             machines: [Machine(node: machine.node, nodeID: machine.nodeID)], code: Problem.down.code,
             text: "is listed, but not heard", fix: .run("\(.leasectl) access"))
         isOnlyListed = true
+    }
+
+    /// The same fault, which no longer counts if its machine has left the cluster. Nor does a path on demand that leads
+    /// to such a machine.
+    func discounting(departed: Set<NodeIdentifier>) -> Fault {
+        var fault = self
+        if !departed.isDisjoint(with: fails ? [nodeIDs[0]] : nodeIDs) { fault.counts = false }
+        return fault
     }
 
     fileprivate init(_ path: PathInfo, from own: Machine, to peer: Machine, fix: Fix?, fails: Bool, counts: Bool) {

@@ -50,7 +50,9 @@ package struct Fleet: Sendable {
             rows[index].problems = problems
             rows[index].faults = rows[index].ownFaults() + row.faults
         }
-        faultGroups = missing.groups() + FaultGroup.byProblem(of: rows)
+        let departed = Set(rows.filter { $0.has(.departed) }.map(\.nodeID))
+        for index in rows.indices { rows[index].faults = rows[index].faults.map { $0.discounting(departed: departed) } }
+        faultGroups = MissingPaths(among: rows).groups() + FaultGroup.byProblem(of: rows)
         removed = Set(rows.filter { $0.liveness == .banned }.map(\.nodeID))
         removed.formUnion(listed.values.filter { $0.state == .removed }.map(\.nodeID))
         let known = Set(rows.map(\.nodeID))

@@ -48,8 +48,8 @@ package struct ServiceFiles: Sendable {
 
     package var storedToken: JoinToken? { try? JoinToken(foundIn: InputFile.text(token)) }
 
-    /// The same for the service, whose sandbox lets it write the file but not replace it. Only the token's own bytes
-    /// change, so a power cut leaves no mixture of two texts.
+    /// Takes the invitation's private key out of the token file. The service's sandbox lets it write that file, but not
+    /// replace it. Only the token's own bytes change, so a power cut leaves no mixture of two texts.
     package func eraseInPlace(_ used: JoinToken) {
         var erased = used
         erased.invitation?.seed = nil

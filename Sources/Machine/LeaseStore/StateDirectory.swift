@@ -22,6 +22,9 @@ package struct StateDirectory: Hashable, Sendable {
         case networkBacklog = "network-backlog"
         case networkLock = "network.lock"
         case composePool = "compose-pool"
+        /// Only the scripts of the container image write this one.
+        case lastSubnet = "subnet.env"
+        /// `DatabaseFiles` appends to this name for its lock, its journals and its damaged copies.
         case database = "felt.db"
 
         /// Whether the file is set aside when the machine joins another cluster.
@@ -29,7 +32,7 @@ package struct StateDirectory: Hashable, Sendable {
             switch self {
             case .paths, .cluster, .seenGuests, .guests, .keysCopy, .keys, .database: true
             // These describe the machine.
-            case .identity, .dataplaneOptions, .bootRules, .noIPv6Router, .importedSettings: false
+            case .identity, .dataplaneOptions, .bootRules, .noIPv6Router, .importedSettings, .lastSubnet: false
             case .runtimeNetwork, .networkBacklog, .networkLock, .composePool: false
             // Another cluster finds nothing of its own in these.
             case .names, .backupRoster: false

@@ -25,6 +25,8 @@ import Testing
         case warning
         /// The same for a port that only root may open.
         case warningOfPort
+        /// feltd reports the problem, and its warning has no kind, as with 0.5.1.
+        case unmarkedWarning
     }
 
     enum Outcome: Equatable, Sendable {
@@ -156,6 +158,7 @@ import Testing
         },
         Row("--unset mends an unreadable file", ["iface"], [.warning, .working], restarted) { $0.stored = nil },
         Row("an edit whose fault only feltd sees", ["mtu"], [.warning], .refuses(status: 64)) { $0.isEdited = true },
+        Row("the same, if only the problem shows it", [], [.unmarkedWarning], .refuses(status: 64)),
         Row("--unset mends such a fault", [.bind], [.warningOfPort, .working], restarted) { $0.unset = [.bind] },
         Row("another port mends it", [.bind], [.warningOfPort, .working], restarted),
         Row("another low port does not", [.bind], [.warningOfPort], .refuses(status: 64)) {
@@ -282,6 +285,9 @@ import Testing
             status.settingWarnings = [
                 .fatal(subject: "feltd.json", problem: "--bind: it is too low", settings: ["bind"])
             ]
+        case .unmarkedWarning:
+            status.codes = [.settingFatal]
+            status.settingWarnings = [.init(subject: "feltd.json", message: "it is wrong")]
         case .stillDeparted:
             status.state = .departed
             status.ready = false

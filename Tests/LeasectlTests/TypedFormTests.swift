@@ -26,8 +26,9 @@ import Testing
 
     @Test(arguments: ["tcp,udp/53", "TCP udp:53", "53/udp,tcp", "tcp,icmp,udp/53"])
     func `a port that may belong to two protocols is refused with both spellings`(text: String) throws {
-        let error = try #require(throws: ControlError.self) { try TypedServices.parse([text]) }
-        #expect(error.message.contains("write tcp/53,udp/53 for the same ports, or tcp/1-65535,udp/53 for every TCP"))
+        let error = try #require(throws: TypedServices.Failure.self) { try TypedServices.parse([text]) }
+        #expect(
+            error.description.contains("write tcp/53,udp/53 for the same ports, or tcp/1-65535,udp/53 for every TCP"))
     }
 
     @Test(arguments: [([], "any"), (["tcp", "udp"], "tcp,udp"), (["tcp", "udp/53"], "tcp/1-65535,udp/53")])

@@ -53,11 +53,11 @@ import Testing
         _ = try scratch.file("keys", file.encoded)
         #expect(try KeyRingFile.read(in: scratch.path) == file)
         _ = try scratch.file("keys", file.encoded, mode: 0o640)
-        let exposed = #expect(throws: StartFailure.self) { try KeyRingFile.read(in: scratch.path) }
+        let exposed = #expect(throws: KeyRingFile.Failure.self) { try KeyRingFile.read(in: scratch.path) }
         #expect(exposed?.description.contains("chmod 600") == true)
         for length in 0..<file.encoded.count {
             _ = try scratch.file("keys", Array(file.encoded.prefix(length)))
-            let error = #expect(throws: StartFailure.self) { try KeyRingFile.read(in: scratch.path) }
+            let error = #expect(throws: KeyRingFile.Failure.self) { try KeyRingFile.read(in: scratch.path) }
             #expect(error?.description.contains("\(scratch.path)/keys") == true)
         }
     }
@@ -82,6 +82,6 @@ import Testing
         _ = try scratch.file("keys", files[1].encoded)
         #expect(try KeyRingFile.read(in: scratch.path) == files[1])
         _ = try scratch.file("keys", Array("FLKR".utf8) + [3])
-        #expect(throws: StartFailure.self) { try KeyRingFile.read(in: scratch.path) }
+        #expect(throws: KeyRingFile.Failure.self) { try KeyRingFile.read(in: scratch.path) }
     }
 }

@@ -45,7 +45,8 @@ extension MachineRow {
         return liveness == .left ? faults + [Fault(.down, of: self, text: "is stopped")] : faults
     }
 
-    /// The paths that the machine reports as missing. For this node, also those that it sees missing now.
+    /// A fault for each missing path in the machine's report. The local node's row also gets one for each live peer
+    /// to which the member list shows no path.
     func pathFaults(among rows: [MachineRow]) -> [Fault] {
         guard !hasDeparted else { return [] }
         func fault(_ path: PathInfo, to peer: Fault.Machine, fails: Bool, counts: Bool) -> Fault {
@@ -86,7 +87,7 @@ extension StatusInfo {
     /// fixes.
     package var faults: [Fault] {
         let (own, problems) = (Fault.Machine(node: node, nodeID: nodeID), ownProblems)
-        // Another problem may explain the missing paths. Then its fix is the only one that helps.
+        // If another problem causes the missing paths, only that problem gets a fix.
         let isExplained = Problem.noPath.follows(from: problems)
         let missing = (paths?.faults ?? []).map { entry in
             Fault(

@@ -3,7 +3,9 @@ package import Health
 
 extension LocalDaemon {
     /// The rows of all machines, without asking them. A part that feltd does not give is left out.
-    /// - Parameter leases, members: those that the caller has read already.
+    /// - Parameters:
+    ///   - leases: the leases, if the caller has read them already.
+    ///   - members: the members, if the caller has read them already.
     package func fleet(leases: [LeaseInfo]? = nil, members: [MemberInfo]? = nil) -> Fleet {
         let client = try? connect()
         let status = try? client?.call(ControlMethods.status)

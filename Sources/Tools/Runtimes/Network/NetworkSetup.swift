@@ -9,7 +9,7 @@ internal import Terminal
 package struct NetworkSetup {
     /// The network's name. Nil for the usual one.
     package var name: String?
-    /// The file with the lease. Nil for the one that feltd writes.
+    /// The path of subnet.env. Nil for feltd's own subnet.env.
     package var subnetFile: String?
     /// Docker's daemon.json. Nil for the file that dockerd reads.
     package var daemonFile: String?

@@ -138,6 +138,15 @@ extension Integration {
             try lab.heal()
             try await services.expect("db.n2", reaches: "n2")
         }
+
+        @Test func `a query that arrives before dnsmasq listens is answered`() async throws {
+            let services = try await NamedServices(in: Lab.cluster(nodes: 2))
+            let db = try services.lab.nodes[1].publish("db")
+            try await services.expect("db.n2", reaches: "n2")
+            try services.restartNameServerSlowly()
+            let answer = try services.firstAnswer(for: "db.n2")
+            #expect(answer == [db])
+        }
     }
 }
 
@@ -156,7 +165,8 @@ struct NameTimerTests {
             moved = try hq.publish("db", host: 3)
             try hq.namespace.run("tc", "qdisc", "add", "dev", "eth0", "root", "netem", "delay", "300ms")
         }
-        #expect(try services.firstAnswer(for: "db.n2") == [moved])
+        let answer = try services.firstAnswer(for: "db.n2")
+        #expect(answer == [moved])
     }
 
     @Test func `after ten minutes a name passes on, the warning ends, and the disk stays idle`() async throws {

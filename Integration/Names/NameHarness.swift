@@ -60,8 +60,9 @@ extension Lab {
 
 extension Node {
     /// As in felt-dns.service, root keeps only the capabilities to become another user.
-    func serveNames() throws -> BackgroundProcess {
-        let confined = ["setpriv", "--bounding-set=-all,+setuid,+setgid"]
+    /// - Parameter wrapper: the words of a command that runs the server.
+    func serveNames(through wrapper: [String] = []) throws -> BackgroundProcess {
+        let confined = wrapper + ["setpriv", "--bounding-set=-all,+setuid,+setgid"]
         return try BackgroundProcess(
             namespace.inside(confined + [Binaries.path("leasectl"), "--socket", leasectl.socket, "names", "serve"]),
             log: "\(folder)/names.log")

@@ -46,7 +46,7 @@ final class NamedServices {
     }
 
     /// Asks Felt's server as soon as it listens, and waits as long as the C library does.
-    /// - Returns: the address, or "unknown".
+    /// - Returns: the address, "unknown" or "no answer".
     func firstAnswer(for name: String) throws -> [String] {
         let script = #"""
             import socket, sys, time
@@ -61,6 +61,8 @@ final class NamedServices {
                     sys.exit(print(socket.inet_ntoa(answer[-4:]) if answer[7] else "unknown"))
                 except ConnectionError:
                     time.sleep(0.05)
+                except TimeoutError:
+                    sys.exit(print("no answer"))
             """#
         return try client.namespace.attempt(["python3", "-c", script, "\(name).felt.internal"]).lines
     }
@@ -79,6 +81,16 @@ final class NamedServices {
         try await waitUntil("\(name) is on \(machines)", client.names().filter { $0.name == name }.map(\.node)) {
             $0 == machines
         }
+    }
+
+    /// Restarts the client's name server with a dnsmasq that takes a second to start, as on a busy machine.
+    func restartNameServerSlowly() throws {
+        let folder = "\(lab.folder)/slow"
+        try makeFolder(folder)
+        let script = "#!/bin/sh\nsleep 1\nPATH=${PATH#*:}:/usr/sbin exec dnsmasq \"$@\"\n"
+        try writeText(script, to: "\(folder)/dnsmasq", mode: 0o755)
+        try nameServer.stop(SIGTERM)
+        nameServer = try client.serveNames(through: ["sh", "-c", #"PATH=$0:$PATH exec "$@""#, folder])
     }
 
     /// Turns the client's machine off, as far as Felt is concerned, and boots it. SIGKILL is a power cut.

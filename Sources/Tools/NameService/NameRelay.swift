@@ -58,6 +58,8 @@ package enum NameRelay {
         }
         Self.endWithParent()
         let relay = try opened.get()
+        // dnsmasq starts after this process, and would miss the first queries. They wait in the sockets meanwhile.
+        while getppid() == server, !relay.probeServer() {}
         while getppid() == server { relay.serve(waitingAtMost: .seconds(5)) }
     }
 
@@ -89,6 +91,9 @@ private final class Relay {
     private static let maxConnections = 20
     /// The most datagrams that one socket gets through before the others have their turn.
     private static let batch = 32
+    /// A query for the address of in-addr.arpa, which dnsmasq answers by itself (RFC 1035 §4.1).
+    private static let probe: [UInt8] =
+        [0, 0, 0, 0, 0, 1, 0, 0, 0, 0, 0, 0] + Array("\u{7}in-addr\u{4}arpa".utf8) + [0, 0, 1, 0, 1]
 
     private let serverPort: UInt16
     private let server: RelaySocket
@@ -114,6 +119,14 @@ private final class Relay {
         listeners = try listen(SOCK_STREAM)
         datagramSockets = try listen(SOCK_DGRAM)
         server = try RelaySocket.connected(SOCK_DGRAM, toLocal: serverPort)
+    }
+
+    /// Sends dnsmasq a query, and waits 10 ms.
+    /// - Returns: whether it has answered this query or an earlier one.
+    func probeServer() -> Bool {
+        server.send(Self.probe)
+        usleep(10_000)
+        return server.receive() != nil
     }
 
     /// Waits for something to do, and does it.

@@ -1,6 +1,6 @@
 package import Crypto
 internal import FoundationEssentials
-package import LeaseLedger
+internal import LeaseLedger
 package import LeaseStore
 
 /// A node's second key pair, with which peers send it cluster keys (HPKE, RFC 9180: X25519, HKDF-SHA256,
@@ -17,11 +17,6 @@ package struct KeyRingSealing: Sendable {
         guard let key = identity.agreementKey(for: "felt key agreement") else { return nil }
         privateKey = key
         publicKey = Array(key.publicKey.rawRepresentation)
-    }
-
-    /// Returns the public key and the key ids that the node's record publishes.
-    package func shown(holding ring: KeyRingState) -> NodeSecurity {
-        NodeSecurity(agreementKey: publicKey, keyIDs: ring.ids.map(\.bits))
     }
 
     /// Seals `plaintext` to the node with this public key, for this cluster.

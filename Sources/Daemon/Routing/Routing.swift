@@ -118,12 +118,14 @@ package struct Routing: Sendable {
         case .attachment(let outcome, let destinations):
             if !isStopping, case .success(let attachment) = outcome { survey(attachment, destinations, moment) }
             feedReconciler(.underlaySelected(outcome.map(\.underlay)), moment)
-            if isAutomatic { effects.append(.readLink(reconciler.underlay)) }
+            if isAutomatic { effects.append(.machine(.readLink(reconciler.underlay))) }
         case .link(let changes):
             for change in changes where change.interfaceIndex == reconciler.underlay.interfaceIndex {
                 guard links.note(change, at: now) else { continue }
                 // The kernel keeps a bridge's entries when a port loses its carrier.
-                if case .port = change { effects.append(.forgetNeighbours(links.watched, on: reconciler.underlay)) }
+                if case .port = change {
+                    effects.append(.machine(.forgetNeighbours(links.watched, on: reconciler.underlay)))
+                }
             }
         case .pathEnd(let query, let end, let socket): finish(query, with: report(query, end, socket, now), moment)
         case .frameSocket(let port):
@@ -362,7 +364,8 @@ package struct Routing: Sendable {
             switch effect {
             case .solicit(let node, let endpoint): ping(node, at: endpoint, moment)
             case .check(let node): effects.append(.gossip(.invalidatePath(node)))
-            case .confirm(let addresses): effects.append(.confirmNeighbours(addresses, on: reconciler.underlay))
+            case .confirm(let addresses):
+                effects.append(.machine(.confirmNeighbours(addresses, on: reconciler.underlay)))
             case .learned: pathMemory.scheduleWrite(at: moment.now)
             }
         }
@@ -402,7 +405,7 @@ package struct Routing: Sendable {
             case .requested(.reportPathEnd, let number, let node):
                 wakeIdlePath(to: node, moment)
                 // Looks for the containers' waiting packets before this end's probes hide them.
-                if traffic.isUnused(node, at: moment.now) { effects.append(.readCounters) }
+                if traffic.isUnused(node, at: moment.now) { effects.append(.machine(.readCounters)) }
                 feedProber(.asked(by: node), moment)
                 begin(PathEndQuery(node: node, purpose: .answer(number)), moment)
             case .requested(.avoidPath(let seconds), let number, let node):
@@ -440,7 +443,9 @@ package struct Routing: Sendable {
         feedProber(.targetsMayDiffer, moment)
         if hasChoiceOfUnderlay { feedUnderlayTrial(.peersChanged, moment) }
         guard let status else { return }
-        if !status.isProven, let endpoint = status.path.endpoint { effects.append(.forgetSource(for: endpoint)) }
+        if !status.isProven, let endpoint = status.path.endpoint {
+            effects.append(.machine(.forgetSource(for: endpoint)))
+        }
         if status.isProven, let first = moment.gossip.members[node]?.endpoint,
             pathMemory.note(status.path, to: node, published: first, at: moment.now)
         {
@@ -461,7 +466,7 @@ package struct Routing: Sendable {
         effects.append(.routeFrames(route, to: node, metering: path?.frameMetering ?? FrameRouter.Metering()))
         guard path?.carrier == .framed, framePort == nil, !awaitsFrameSocket else { return }
         awaitsFrameSocket = true
-        effects.append(.openFrameSocket)
+        effects.append(.machine(.openFrameSocket))
     }
 
     private mutating func storePaths(_ moment: Moment) {
@@ -521,7 +526,7 @@ package struct Routing: Sendable {
     private mutating func carryOut(_ wanted: [TrafficWatch.Effect], _ moment: Moment) {
         for effect in wanted {
             switch effect {
-            case .readCounters: effects.append(.readCounters)
+            case .readCounters: effects.append(.machine(.readCounters))
             case .activity(let activity, let node):
                 effects.append(.gossip(.activity(activity, of: node)))
                 if activity == .quiet { feedJudge(.policyChanged, moment) }
@@ -566,7 +571,7 @@ package struct Routing: Sendable {
             if node != contact, status.use == .idle || status.use == .resting { return false }
             return !status.isProven || status.path.relay != nil
         }
-        effects += due.map { .resolve($0.name, of: $0.node) }
+        effects += due.map { .machine(.resolve($0.name, of: $0.node)) }
     }
 
     private mutating func resolved(_ node: NodeID, _ addresses: [AnyIPAddress], _ moment: Moment) {
@@ -652,7 +657,7 @@ package struct Routing: Sendable {
         let peers = hasChoiceOfUnderlay ? Array(moment.gossip.members.all.keys) : []
         let destinations = Set(peers.flatMap { endpointsInUse(of: $0, moment) }.map(\.address))
         effects.append(.checkInterfaces)
-        effects.append(.readAttachment(keeping: chosenUnderlay.take() ?? present, destinations: destinations))
+        effects.append(.machine(.readAttachment(keeping: chosenUnderlay.take() ?? present, destinations: destinations)))
     }
 
     private mutating func survey(_ attachment: NetworkAttachment, _ destinations: Set<AnyIPAddress>, _ moment: Moment) {
@@ -739,7 +744,7 @@ package struct Routing: Sendable {
     }
 
     private mutating func send(_ probe: Probe, to endpoint: Endpoint, _ moment: Moment) {
-        effects.append(.sendProbe(probe, to: endpoint))
+        effects.append(.machine(.sendProbe(probe, to: endpoint)))
         traffic.noteProbe(to: endpoint.address, at: moment.now)
     }
 
@@ -749,7 +754,7 @@ package struct Routing: Sendable {
         guard moment.gossip.roundTrip(to: node).isDistant || mayRetryHandshakeEarly(with: node, moment),
             peerPath(to: node, moment)?.route?.isEncrypted == true, let key = wireGuardKey(of: node, moment)
         else { return }
-        effects.append(.readSession(with: node, key: key))
+        effects.append(.machine(.readSession(with: node, key: key)))
     }
 
     private mutating func review(_ session: TunnelSession, with node: NodeID, _ moment: Moment) {
@@ -757,7 +762,7 @@ package struct Routing: Sendable {
         guard handshakes.note(session, with: node, mayRetryEarly: mayRetryEarly, at: moment.now),
             let key = wireGuardKey(of: node, moment)
         else { return }
-        effects.append(.restartHandshake(key: key))
+        effects.append(.machine(.restartHandshake(key: key)))
     }
 
     private func mayRetryHandshakeEarly(with node: NodeID, _ moment: Moment) -> Bool {
@@ -807,7 +812,7 @@ package struct Routing: Sendable {
         if probe.isAnswer {
             feedJudge(.answered(probe), moment)
         } else {
-            effects.append(.sendProbe(probe.answer(by: moment.gossip.nodeID), to: source))
+            effects.append(.machine(.sendProbe(probe.answer(by: moment.gossip.nodeID), to: source)))
             if prober.outcome(for: probe.sender)?.hasPassed == true { traffic.noteTest(by: probe.sender) }
         }
         feedProber(.received(probe), moment)
@@ -828,7 +833,9 @@ package struct Routing: Sendable {
         for effect in lanes.handle(input, at: moment.now) {
             switch effect {
             case .send(let probe, let node, let endpoint):
-                if hasRoute(on: probe.lane, to: node, at: endpoint) { effects.append(.sendProbe(probe, to: endpoint)) }
+                if hasRoute(on: probe.lane, to: node, at: endpoint) {
+                    effects.append(.machine(.sendProbe(probe, to: endpoint)))
+                }
             case .sendToKernel(let probe): send(probe)
             case .changed(let node, let previous, let state):
                 if !state.isInUse || !previous.isInUse { effects.append(.notify(.laneChanged(node, state))) }
@@ -852,10 +859,10 @@ package struct Routing: Sendable {
         let isIPv6 = probe.destination.address.family == .v6
         guard let source = isIPv6 ? plan.ipv6Trial?.source : plan.ingress.ownPrefixes[.v4]?.base else { return }
         guard probe.kind == .encryptedRoute else {
-            return effects.append(.sendKernelProbe(probe, from: source, through: nil))
+            return effects.append(.machine(.sendKernelProbe(probe, from: source, through: nil)))
         }
         guard let device = report.devices[.wireGuard], hasEncryptedStandby(probe.node) else { return }
-        effects.append(.sendKernelProbe(probe, from: source, through: device))
+        effects.append(.machine(.sendKernelProbe(probe, from: source, through: device)))
     }
 
     private mutating func receive(_ answer: KernelAnswer, to probe: KernelProbe, _ moment: Moment) {

@@ -113,33 +113,14 @@ extension Routing {
         case gossip(GossipInput)
         /// An effect of the reconciler. `reconcile` and `keepRules` apply the current `goal`.
         case kernel(Reconciler.Effect)
-        /// Read the machine's addresses, and its routes to the destinations. The underlay stays at `keeping` if it can.
-        case readAttachment(keeping: AnyIPAddress?, destinations: Set<AnyIPAddress>)
+        case machine(MachineEffect)
         /// Find out whether the machine's interfaces need other rules, and answer with `rulesChanged` if they do.
         case checkInterfaces
-        case readLink(Underlay)
-        /// Have the kernel resolve these addresses again.
-        case forgetNeighbours(Set<AnyIPAddress>, on: Underlay)
-        case confirmNeighbours(Set<AnyIPAddress>, on: Underlay)
         case readPathEnd(PathEndQuery)
         /// Keep the probes' socket at `probeEndpoint`.
         case placeProbeSocket
-        case sendProbe(Probe, to: Endpoint)
-        /// Send a probe that the peer's kernel answers. `through`: the interface that the packet must leave by. Nil if
-        /// the routes decide.
-        case sendKernelProbe(KernelProbe, from: AnyIPAddress, through: Int32?)
-        case openFrameSocket
         /// Set the route of a peer's frames. Nil if the node is no longer a member.
         case routeFrames(FrameRouter.Route?, to: NodeID, metering: FrameRouter.Metering)
-        /// Read WireGuard's byte counters for each peer.
-        case readCounters
-        case readSession(with: NodeID, key: [UInt8])
-        /// Have WireGuard send its next handshake to this peer at once, unless it has a session by now.
-        case restartHandshake(key: [UInt8])
-        /// The path to this endpoint is lost, so its datagrams may need another source address.
-        case forgetSource(for: Endpoint)
-        /// Look up the public name of a peer, or of this node.
-        case resolve(String, of: NodeID)
         /// This node's public name resolves to a new address.
         case publishAddress(AnyIPAddress)
         /// `guests` has changed, or a device has been lost or found.
@@ -150,6 +131,30 @@ extension Routing {
         case storePaths(StoredPaths)
         case storeFlannelLeases([FlannelLease])
         case notify(Notice)
+    }
+
+    /// The effects that concern only the machine's sockets and kernel, and no other part of the node.
+    package enum MachineEffect: Sendable {
+        /// Read the machine's addresses, and its routes to the destinations. The underlay stays at `keeping` if it can.
+        case readAttachment(keeping: AnyIPAddress?, destinations: Set<AnyIPAddress>)
+        case readLink(Underlay)
+        /// Have the kernel resolve these addresses again.
+        case forgetNeighbours(Set<AnyIPAddress>, on: Underlay)
+        case confirmNeighbours(Set<AnyIPAddress>, on: Underlay)
+        case sendProbe(Probe, to: Endpoint)
+        /// Send a probe that the peer's kernel answers. `through`: the interface that the packet must leave by. Nil if
+        /// the routes decide.
+        case sendKernelProbe(KernelProbe, from: AnyIPAddress, through: Int32?)
+        case openFrameSocket
+        /// Read WireGuard's byte counters for each peer.
+        case readCounters
+        case readSession(with: NodeID, key: [UInt8])
+        /// Have WireGuard send its next handshake to this peer at once, unless it has a session by now.
+        case restartHandshake(key: [UInt8])
+        /// The path to this endpoint is lost, so its datagrams may need another source address.
+        case forgetSource(for: Endpoint)
+        /// Look up the public name of a peer, or of this node.
+        case resolve(String, of: NodeID)
     }
 
     /// Messages for the operator.

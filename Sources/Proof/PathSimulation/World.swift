@@ -289,37 +289,36 @@ final class World {
         switch effect {
         case .gossip(let input): feed(input, to: machine, process)
         case .kernel(let effect): carryOut(effect, on: machine, process)
-        case .readAttachment(_, let destinations):
+        case .machine(.readAttachment(_, let destinations)):
             answer(.attachment(.success(NetworkAttachment(only: machine.underlay)), destinations: destinations))
-        case .readLink: feed(.link([machine.link]), to: machine, process)
+        case .machine(.readLink): feed(.link([machine.link]), to: machine, process)
         case .readPathEnd(let query):
             let route = query.subnet.map { machine.kernel.route(to: .v4($0.base.advanced(by: 2))) }
             let end = PathEnd(lacksRoute: route.map { $0?.interfaceIndex ?? 0 } == 0, received: machine.kernel.received)
             answer(.pathEnd(query, end, socket: machine.kernel.ownSubnet == nil ? .missing : .open))
-        case .sendProbe(let probe, let endpoint):
+        case .machine(.sendProbe(let probe, let endpoint)):
             guard let source = process.routing.probeEndpoint else { return }
             var packet = Packet(source: source, destination: endpoint, payload: .probe(probe))
             packet.typeOfService = probe.lane?.typeOfService ?? 0
             charge(Cost.datagram, to: machine)
             network.send(packet, from: machine)
-        case .sendKernelProbe(let probe, let source, let device):
+        case .machine(.sendKernelProbe(let probe, let source, let device)):
             charge(Cost.datagram * 2, to: machine)
             network.send(
                 packet(for: probe, from: source), from: machine, through: device.flatMap(Kernel.Interface.init))
-        case .openFrameSocket: feed(.frameSocket(port: process.framePort), to: machine, process)
+        case .machine(.openFrameSocket): feed(.frameSocket(port: process.framePort), to: machine, process)
         case .routeFrames(let route, let node, let metering):
             process.frames.setRoute(route, to: node, metering: metering)
-        case .readCounters: answer(.counters(machine.kernel.sessions.mapValues(\.counters)))
-        case .resolve(let name, let node):
+        case .machine(.readCounters): answer(.counters(machine.kernel.sessions.mapValues(\.counters)))
+        case .machine(.resolve(let name, let node)):
             let found = machine.hasCarrier && machine.site.router.hasUplink ? names[name] : nil
             answer(.resolved(node, [found].compactMap(\.self)))
         case .publishAddress(let address):
             machine.publicAddress = address
             publishAddresses(of: machine, process)
         case .storePaths(let paths): machine.disk.paths = paths
-        case .checkInterfaces, .forgetNeighbours, .confirmNeighbours, .placeProbeSocket, .forgetSource,
-            .readSession, .restartHandshake,
-            .guestsChanged, .storeDevices, .rosterInForce, .storeFlannelLeases, .notify:
+        case .machine, .checkInterfaces, .placeProbeSocket, .guestsChanged, .storeDevices, .rosterInForce,
+            .storeFlannelLeases, .notify:
             break
         }
     }

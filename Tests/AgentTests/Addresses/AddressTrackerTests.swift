@@ -28,7 +28,7 @@ import Testing
             configure(&configuration)
             tracker = AddressTracker(
                 NetworkAttachment(only: underlay), configuration, clusterID: 1, publicAddress: nil, knownAs: endpoint,
-                devices: [], seed: 1)
+                devices: [], hasIPv6: true, seed: 1)
             now = cluster.simulation.now
         }
 

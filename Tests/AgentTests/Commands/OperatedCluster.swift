@@ -74,12 +74,14 @@ final class OperatedCluster {
         let routing = Routing(
             options, attachment: NetworkAttachment(only: underlay), inheriting: Routing.Inheritance(), seed: 1,
             at: simulation.now)
-        var setup = ClusterView.Setup(configuration: configuration, clusterID: 1, firstRecord: record)
+        var setup = NodeSetup(
+            configuration, encryption: EncryptionPolicy(configuration, address: nil, isNew: false, hasWireGuard: false),
+            clusterID: 1, firstRecord: record, vtepMAC: MACAddress(locallyAdministered: 1))
         setup.cryptography = ModelCryptography(node.identity)
         return ClusterView(
             setup: setup, gossip: gossip, keyTracker: KeyTracker(file: keyRing, randomSeed: 1),
             storeScheduler: StoreScheduler(own: OwnState(nodeID: id(index))), routing: routing,
-            readings: readings, now: simulation.now)
+            reports: ReportTracker(seed: 1, at: .zero), readings: readings, now: simulation.now)
     }
 
     // MARK: What happens to machines
@@ -223,8 +225,7 @@ final class OperatedCluster {
     private func carryOut(_ effect: CommandEffect, on index: Int, _ answers: inout Answers) throws {
         switch effect {
         case .ledger(let input): simulation.give(.ledger(input), to: index)
-        case .command(let command, let peer):
-            answers.commandReply = ask(.command(command, dryRun: false), of: peer, on: index)
+        case .request(let request, let peer): answers.peerReply = ask(request, of: peer, on: index)
         case .publishRoster(let edition):
             simulation.give(.access(.propose(edition)), to: index)
             simulation.run(for: simulation.commitTime)
@@ -248,6 +249,7 @@ final class OperatedCluster {
             for _ in 0..<80 where try !isStored(view(index)) { simulation.run(for: .milliseconds(100)) }
             guard try isStored(view(index)) else { throw try view(index).notStored(on: node) }
         case .endFlannelLease, .log: break
+        default: Issue.record("only a whole node carries out \(effect)")
         }
         effects.append(effect)
     }

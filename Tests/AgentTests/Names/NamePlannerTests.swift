@@ -28,7 +28,7 @@ import Testing
             return planner.handle(input, view.gossip, view.routing, at: start + .seconds(seconds))
         }
 
-        mutating func situation(after input: NamePlanner.Input, _ seconds: Double = 0) throws -> NameDriver.Situation? {
+        mutating func situation(after input: NamePlanner.Input, _ seconds: Double = 0) throws -> NameSituation? {
             if case .update(let situation) = try handle(input, after: seconds) { situation } else { nil }
         }
 

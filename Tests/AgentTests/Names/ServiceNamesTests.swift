@@ -22,7 +22,7 @@ import Testing
         try NameFiles.replace(files.sources + "/docker", with: Array(text.utf8))
         var store = NameStore(files: files, suffix: "felt.internal")
         #expect(store.readSources() == [])
-        let situation = NameDriver.Situation(
+        let situation = NameSituation(
             ownName: "home", ownSubnets: [try AnyIPBlock(parsing: "10.244.1.0/24")], guests: guests, machines: [:],
             machineNames: MachineNames(), openedNames: opened)
         #expect(store.list(in: situation).problems == [])

@@ -39,10 +39,3 @@ struct NodeCryptography: AccessCryptography {
 
     func open(_ sealed: [UInt8]) -> [UInt8]? { sealing.open(sealed, clusterID: clusterID) }
 }
-
-extension DaemonContext {
-    /// The cryptography for the roster, bound to this node and cluster. Nil for an insecure cluster.
-    var cryptography: NodeCryptography? {
-        keyRing == nil ? nil : keySealing.map { NodeCryptography($0, clusterID: clusterID) }
-    }
-}

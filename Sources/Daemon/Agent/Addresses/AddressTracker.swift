@@ -29,7 +29,7 @@ struct AddressTracker: Sendable {
         /// The node's record may have changed without a commit.
         case storeRecord
         /// Join these multicast groups, and leave all others.
-        case listen(Set<Multicast.Membership>)
+        case listen(Set<MulticastMembership>)
         case announce(to: IPv4Address, into: [Underlay])
         /// Multicast gossip's roll call.
         case callRoll(to: IPv4Address, into: [Underlay])
@@ -38,6 +38,8 @@ struct AddressTracker: Sendable {
     private(set) var attachment: NetworkAttachment
 
     private let configuration: FeltdConfiguration
+    /// Whether the kernel has IPv6.
+    private let hasIPv6: Bool
     private let searchGroup: IPv4Address
     /// The first endpoint in the record of the last instance.
     private let knownAs: Endpoint?
@@ -55,13 +57,14 @@ struct AddressTracker: Sendable {
 
     init(
         _ attachment: NetworkAttachment, _ configuration: FeltdConfiguration, clusterID: UInt64,
-        publicAddress: AnyIPAddress?, knownAs: Endpoint?, devices: Set<DeviceLink>, seed: UInt64
+        publicAddress: AnyIPAddress?, knownAs: Endpoint?, devices: Set<DeviceLink>, hasIPv6: Bool, seed: UInt64
     ) {
         self.attachment = attachment
         self.configuration = configuration
         self.publicAddress = publicAddress
         self.knownAs = knownAs
         self.devices = devices
+        self.hasIPv6 = hasIPv6
         searchGroup = Discovery.searchGroup(of: clusterID)
         discovery = Discovery(searches: configuration.searchesLANs, announces: configuration.discovers, seed: seed)
     }
@@ -71,7 +74,7 @@ struct AddressTracker: Sendable {
     /// Returns this machine's addresses before gossip starts, so that gossip knows which of the stored peers' addresses
     /// it may contact.
     func firstAddresses(overlay: IPv4Block?) -> [LocalAddress] {
-        OwnAddresses(attachment, configuration, publicAddress: publicAddress, overlay: overlay, devices: devices).local
+        current(overlay: overlay).local
     }
 
     mutating func handle(_ input: Input, _ gossip: Gossip, at now: Instant) -> [Effect] {
@@ -119,6 +122,12 @@ struct AddressTracker: Sendable {
         }
     }
 
+    private func current(overlay: IPv4Block?) -> OwnAddresses {
+        OwnAddresses(
+            attachment, configuration, publicAddress: publicAddress, overlay: overlay, hasIPv6: hasIPv6,
+            devices: devices)
+    }
+
     private var local: [LocalAddress] {
         (own?.local ?? []) + unlisted.keys.sorted().map { LocalAddress($0, prefixLength: $0.family.bitWidth) }
     }
@@ -133,9 +142,7 @@ struct AddressTracker: Sendable {
     }
 
     private mutating func publish(_ gossip: Gossip, _ now: Instant) -> [Effect] {
-        let new = OwnAddresses(
-            attachment, configuration, publicAddress: publicAddress, overlay: gossip.settings?.pool.network,
-            devices: devices)
+        let new = current(overlay: gossip.settings?.pool.network)
         let (previous, previousLocal) = (own, local)
         own = new
         unlisted = unlisted.filter { !new.contains($0.key) && now - $0.value < .seconds(5) }
@@ -162,12 +169,12 @@ struct AddressTracker: Sendable {
         return changes
     }
 
-    private func groups(in lans: [Underlay]) -> Set<Multicast.Membership> {
+    private func groups(in lans: [Underlay]) -> Set<MulticastMembership> {
         let searched = configuration.searchesLANs ? lans : []
         let announced = configuration.discovers ? underlayLANs : []
         return Set(
-            searched.map { Multicast.Membership(searchGroup, in: $0) }
-                + announced.map { Multicast.Membership(Discovery.announcementGroup, in: $0) })
+            searched.map { MulticastMembership(searchGroup, in: $0) }
+                + announced.map { MulticastMembership(Discovery.announcementGroup, in: $0) })
     }
 
     private mutating func feedDiscovery(_ input: Discovery.Input, _ gossip: Gossip, _ now: Instant) -> [Effect] {

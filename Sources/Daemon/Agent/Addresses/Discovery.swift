@@ -1,4 +1,5 @@
 internal import Addressing
+internal import Dataplane
 internal import LeaseLedger
 
 /// Decides when a node multicasts on its LANs (administratively scoped, RFC 2365 §6.1; TTL 1).
@@ -100,5 +101,23 @@ struct Discovery: Sendable {
 
     private mutating func jittered(_ wait: Duration) -> Duration {
         wait * Double.random(in: 0.75..<1.25, using: &random)
+    }
+}
+
+/// A multicast group on one interface.
+struct MulticastMembership: Hashable, Sendable {
+    let group: AnyIPAddress
+    let interfaceIndex: Int32
+
+    init(group: AnyIPAddress, interfaceIndex: Int32) {
+        self.group = group
+        self.interfaceIndex = interfaceIndex
+    }
+
+    /// Creates a membership on the LAN's interface. In an IPv6 LAN, the group is the link-local one in ff12::/96 that
+    /// ends like the IPv4 group.
+    init(_ group: IPv4Address, in lan: Underlay) {
+        let ipv6 = IPv6Address(bits: 0xFF12 << 112 | UInt128(group.bits))
+        self.init(group: lan.address.family == .v4 ? .v4(group) : .v6(ipv6), interfaceIndex: lan.interfaceIndex)
     }
 }

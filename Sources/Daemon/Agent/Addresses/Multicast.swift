@@ -5,13 +5,8 @@ internal import POSIX
 
 /// The multicast groups of the gossip socket (ip(7)).
 struct Multicast: Sendable {
-    struct Membership: Hashable {
-        var group: AnyIPAddress
-        var interfaceIndex: Int32
-    }
-
     private let socket: UDPSocket
-    private var joined: Set<Membership> = []
+    private var joined: Set<MulticastMembership> = []
     private var lastFailure: Int32 = 0
 
     init(_ socket: UDPSocket) {
@@ -27,7 +22,7 @@ struct Multicast: Sendable {
 
     /// Joins these groups and leaves all others.
     /// - Returns: the errno of a call that failed, or 0 if none did. Nil if that is the same as the last time.
-    mutating func listen(to wanted: Set<Membership>) -> Int32? {
+    mutating func listen(to wanted: Set<MulticastMembership>) -> Int32? {
         for previous in joined.subtracting(wanted) { _ = change(previous, joins: false) }
         joined.formIntersection(wanted)
         var failure: Int32 = 0
@@ -44,11 +39,12 @@ struct Multicast: Sendable {
         guard group.family == .v4 else {
             return Socket.set(socket.descriptor, IPPROTO_IPV6, IPV6_MULTICAST_IF, lan.interfaceIndex)
         }
-        return request(IP_MULTICAST_IF, Membership(group: group, interfaceIndex: lan.interfaceIndex), from: lan.address)
+        return request(
+            IP_MULTICAST_IF, MulticastMembership(group: group, interfaceIndex: lan.interfaceIndex), from: lan.address)
             == 0
     }
 
-    private func change(_ membership: Membership, joins: Bool) -> Int32 {
+    private func change(_ membership: MulticastMembership, joins: Bool) -> Int32 {
         guard let group = membership.group.v6 else {
             return request(joins ? IP_ADD_MEMBERSHIP : IP_DROP_MEMBERSHIP, membership)
         }
@@ -58,20 +54,12 @@ struct Multicast: Sendable {
         return Socket.set(socket.descriptor, IPPROTO_IPV6, option, bytes: request) ? 0 : errno
     }
 
-    private func request(_ option: Int32, _ membership: Membership, from source: AnyIPAddress? = nil) -> Int32 {
+    private func request(_ option: Int32, _ membership: MulticastMembership, from source: AnyIPAddress? = nil) -> Int32
+    {
         var request = ip_mreqn()
         request.imr_multiaddr.s_addr = membership.group.v4?.bits.bigEndian ?? 0
         request.imr_address.s_addr = source?.v4?.bits.bigEndian ?? 0
         request.imr_ifindex = membership.interfaceIndex
         return Socket.set(socket.descriptor, IPPROTO_IP, option, structure: request) ? 0 : errno
-    }
-}
-
-extension Multicast.Membership {
-    /// Creates a membership on the LAN's interface. In an IPv6 LAN, the group is the link-local one in ff12::/96 that
-    /// ends like the IPv4 group.
-    init(_ group: IPv4Address, in lan: Underlay) {
-        let ipv6 = IPv6Address(bits: 0xFF12 << 112 | UInt128(group.bits))
-        self.init(group: lan.address.family == .v4 ? .v4(group) : .v6(ipv6), interfaceIndex: lan.interfaceIndex)
     }
 }

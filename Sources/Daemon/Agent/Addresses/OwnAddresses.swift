@@ -22,16 +22,17 @@ struct OwnAddresses: Equatable, Sendable {
 
     /// - Parameters:
     ///   - overlay: the cluster's network, if it is known.
+    ///   - hasIPv6: whether the kernel has it.
     ///   - devices: the guests that this machine serves on its LANs.
     init(
         _ attachment: NetworkAttachment, _ configuration: FeltdConfiguration, publicAddress: AnyIPAddress?,
-        overlay: IPv4Block?, devices: Set<DeviceLink> = []
+        overlay: IPv4Block?, hasIPv6: Bool, devices: Set<DeviceLink> = []
     ) {
         let (underlay, bound) = (attachment.underlay, configuration.boundAddress)
         let outer = attachment.addresses.filter {
             $0.underlay == underlay || overlay?.contains($0.underlay.address) != true
         }
-        let usesIPv6 = configuration.listeningAddress(over: underlay).family == .v6
+        let usesIPv6 = configuration.listeningAddress(over: underlay, hasIPv6: hasIPv6).family == .v6
         let allowed = outer.filter {
             $0.isAllowed && (bound == nil || bound == $0.underlay.address)
                 && (usesIPv6 || $0.underlay.address.family == .v4)
@@ -77,9 +78,10 @@ struct OwnAddresses: Equatable, Sendable {
 
 extension FeltdConfiguration {
     /// :: stands for both families. An insecure cluster relies on NAT or a firewall, which IPv6 might bypass.
-    func listeningAddress(over underlay: Underlay) -> AnyIPAddress {
+    /// - Parameter hasIPv6: whether the kernel has it.
+    func listeningAddress(over underlay: Underlay, hasIPv6: Bool) -> AnyIPAddress {
         let usesIPv6 = underlay.address.family == .v6 || (bindAddress.map { $0.family == .v6 } ?? !insecure)
-        return boundAddress ?? (usesIPv6 && IPFamily.inKernel.contains(.v6) ? IPFamily.v6 : .v4).unspecified
+        return boundAddress ?? (usesIPv6 && hasIPv6 ? IPFamily.v6 : .v4).unspecified
     }
 
     /// Whether the node searches its LANs for missing peers. Multicast does not reach a socket with an address.

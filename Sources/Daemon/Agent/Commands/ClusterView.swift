@@ -14,28 +14,12 @@ internal import Paths
 internal import Routing
 internal import Settings
 
-/// A snapshot of a node's state: copies of the daemon's state machines. It answers questions without the daemon, in the
+/// A snapshot of a node's state: copies of its parts. It answers questions without the node, in the
 /// words of the control socket.
 ///
-/// Drop it before the next wait: it is outdated by then, and the daemon has to copy each table that it changes while an
+/// Drop it before the next wait: it is outdated by then, and the node has to copy each table that it changes while an
 /// older copy exists.
 struct ClusterView: Sendable {
-    /// The facts that do not change after the daemon's start.
-    struct Setup: Sendable {
-        var configuration: FeltdConfiguration
-        var clusterID: UInt64
-        /// The node's record until the ledger starts.
-        var firstRecord: NodeRecord
-        var seeds: [HostPort] = []
-        /// Whether the disk belonged to another identity at the start.
-        var hasNewIdentity = false
-        var storePath = ""
-        var clientGateway = ClientGateway()
-        var encryption: EncryptionPolicy?
-        /// The cryptography for the roster. Nil for an insecure cluster.
-        var cryptography: (any AccessCryptography)?
-    }
-
     /// The counters and state that the sockets and the workers report.
     struct Readings: Sendable {
         var counters: [String: UInt64] = [:]
@@ -50,17 +34,18 @@ struct ClusterView: Sendable {
         var directory: NameDirectory?
         /// See `MachineNames.uniqueNames`.
         var machineDNSNames: [IPv4Address: String] = [:]
-        /// See `StatusInfo.Dataplane.cutProtocols`.
-        var cutProtocols: [String] = []
     }
 
-    let setup: Setup
+    let setup: NodeSetup
     let gossip: Gossip
     let keyTracker: KeyTracker
     let storeScheduler: StoreScheduler
     let routing: Routing
-    let readings: Readings
+    var connections = ConnectionWatch()
+    let reports: ReportTracker
+    var readings: Readings
     var claimAges = ClaimAges()
+    var isStopping = false
     let now: Instant
     /// The answers to the current command's questions. Empty unless an operator's command runs on this view.
     var answers = Answers()
@@ -68,6 +53,7 @@ struct ClusterView: Sendable {
     func adding(_ answers: Answers) -> ClusterView {
         var view = self
         view.answers = answers
+        if let readings = answers.readings { view.readings = readings }
         return view
     }
 
@@ -313,7 +299,7 @@ struct ClusterView: Sendable {
             store: StatusInfo.Store(
                 path: setup.storePath, writes: readings.storeWrites, problem: storeScheduler.problem,
                 writingSeconds: readings.storeWritingSeconds),
-            gossip: counters, keys: keyRing, seeds: setup.seeds,
+            gossip: counters, keys: keyRing, seeds: setup.configuration.seeds,
             banned: ledger?.table.banned.keys.map { name(of: $0) }.sorted(),
             incompatiblePeers: readings.incompatiblePeers,
             settingWarnings: setup.configuration.warnings.map { .init(subject: $0.input, message: $0.problem) },
@@ -394,7 +380,7 @@ struct ClusterView: Sendable {
         if routing.isNameUnresolved, let name = setup.configuration.publicName {
             info.notes = (info.notes ?? []) + [StatusInfo.Note(.publicIP, message: Self.unresolved(name))]
         }
-        if let plan = report?.plan, let warning = setup.encryption?.warning(about: plan) {
+        if let plan = report?.plan, let warning = setup.encryption.warning(about: plan) {
             info.notes?.append(StatusInfo.Note(.encryption, message: warning))
         }
         if let wireGuard = report?.plan?.configuration.wireGuard, wireGuard.sharedPort == nil {
@@ -403,7 +389,8 @@ struct ClusterView: Sendable {
         info.encryption = report?.plan?.encryption
         info.automatic = report?.plan?.configuration.isAutomatic
         if let own = gossip.ledger?.own, gossip.settings?.isEncrypted(for: own) == true { info.encrypted = true }
-        if !readings.cutProtocols.isEmpty { info.cutProtocols = readings.cutProtocols }
+        let cutProtocols = connections.cutProtocols(at: now)
+        if !cutProtocols.isEmpty { info.cutProtocols = cutProtocols }
         return info
     }
 

@@ -6,7 +6,7 @@ internal import Keys
 internal import LeaseLedger
 
 /// The effects and the reply of an operator's command. The `…Operations` derive a decision from a `ClusterView` and a
-/// request, and `Daemon.run` carries it out.
+/// request, and the `CommandRunner` carries it out.
 ///
 /// A command that needs a fact from the kernel or from a peer throws a `Question`. It then runs again, on a fresh view
 /// that holds the answer. So its checks and its first effect always see the same state.
@@ -46,12 +46,22 @@ struct Decision<Reply: Sendable>: Sendable {
     func map<Other>(_ transform: @escaping @Sendable (Reply, ClusterView) throws -> Other) -> Decision<Other> {
         then { reply, view in Decision<Other>(try transform(reply, view)) }
     }
+
+    /// The same decision without the type of its reply.
+    var erased: Decision<any Sendable> {
+        switch next {
+        case .reply(let reply): Decision<any Sendable>(reply, effects: effects)
+        case .resume(let step): Decision<any Sendable>(effects: effects) { try step($0).erased }
+        }
+    }
 }
 
 enum CommandEffect: Sendable {
     case ledger(LedgerInput)
-    /// Send a command to a peer. Its reply goes into `Answers.commandReply`.
-    case command(LeaseCommand, to: NodeID)
+    /// Send a request to a peer. Its reply goes into `Answers.peerReply`.
+    case request(PeerRequest, to: NodeID)
+    /// Answer a peer's request.
+    case answer(PeerAnswer, number: UInt64, to: NodeID)
     case endFlannelLease(FlannelLease)
     /// Wait until the view proves that a change is on this node's disk. Fails if it does not in time.
     case awaitStored(on: NodeID, isStored: @Sendable (ClusterView) -> Bool)
@@ -67,6 +77,19 @@ enum CommandEffect: Sendable {
     case confirmBan(NodeID)
     /// Read, edit and write the file of guests in one step. The result goes into `Answers.guests`.
     case changeGuests(dryRun: Bool, @Sendable (inout Guests) throws -> Void)
+    /// The result goes into `Answers.isPacketSent`.
+    case sendTestPacket(Listener, from: IPv4Address)
+    /// The result goes into `Answers.findings`.
+    case inspect(MachineJob.Inspection)
+    /// Read the kernel's counters of dropped connections and of wrong checksums.
+    case readCounters
+    /// Give this metered node's report to gossip.
+    case offerReport(OwnReport)
+    /// Keep this node's report for the next peers that ask.
+    case keepReport([UInt8])
+    case askForReports([NodeID])
+    /// Wait until each of these machines has answered or has been given up.
+    case awaitReports(of: [NodeID], wantedAt: Instant, until: Instant)
     case log(String)
 }
 
@@ -100,9 +123,11 @@ struct Answers: Sendable {
         case unknown(wasLive: Bool)
     }
 
+    /// Taken anew before each step.
+    var readings: ClusterView.Readings?
     var containers: [NodeSubnet: Containers] = [:]
     var outcomes: [NodeID: PeerReply] = [:]
-    var commandReply = PeerReply.unanswered
+    var peerReply = PeerReply.unanswered
     var hasSurveyed = false
     var deviceLink: Result<DeviceLink, DeviceLink.Refusal>?
     var takenAddresses: [IPv4Block: Set<IPv4Address>] = [:]
@@ -110,4 +135,6 @@ struct Answers: Sendable {
     /// The addresses of the machine's interfaces. They are read together with `clientGateway`.
     var ownAddresses: [AnyIPAddress] = []
     var guests = (before: Guests(), after: Guests())
+    var isPacketSent = false
+    var findings = MachineJob.Findings()
 }

@@ -71,9 +71,9 @@ struct LeaseOperations: Sendable {
                 outcome, effects: outcome.isRefusal ? [] : [.log(command.words), .ledger(.command(command)), stored])
         }
         try view.checkAuthority()
-        return Decision(effects: [.command(command, to: target)]) { view in
-            guard view.answers.commandReply != .unanswered else { throw view.notStored(on: target) }
-            let outcome = try view.outcome(in: view.answers.commandReply, from: target)
+        return Decision(effects: [.request(.command(command, dryRun: false), to: target)]) { view in
+            guard view.answers.peerReply != .unanswered else { throw view.notStored(on: target) }
+            let outcome = try view.outcome(in: view.answers.peerReply, from: target)
             return Decision(outcome, effects: outcome.isRefusal ? [] : [stored])
         }
     }

@@ -23,12 +23,10 @@ struct ControlHandlers: Sendable {
         registry.on(ControlMethods.list) { await self.leases() }
         registry.on(ControlMethods.get) { selection in try selection.pick(from: await self.leases()) }
         registry.on(ControlMethods.members) { await daemon.view.membersWithPaths }
-        registry.on(ControlMethods.status) { await daemon.status() }
-        registry.on(ControlMethods.fleet) { try await daemon.surveyFleet($0) }
+        registry.on(ControlMethods.status) { await status() }
         registry.on(ControlMethods.explain) { try await daemon.view.explain($0) }
         registry.on(ControlMethods.events) { try await events($0) }
         registry.on(ControlMethods.dataplane) { try await dataplane($0) }
-        registry.on(ControlMethods.testPackets) { try await sendTestPackets($0) }
         registry.on(ControlMethods.testPaths) { await testPaths() }
         registry.on(ControlMethods.keyList) { try await KeyOperations(view: daemon.view).list() }
         registry.on(ControlMethods.keyExport) { try await KeyOperations(view: daemon.view).export() }
@@ -49,6 +47,8 @@ struct ControlHandlers: Sendable {
         ) {
             registry.on(method) { request in try await daemon.run { try decide($0, request) } }
         }
+        on(ControlMethods.fleet) { try StatusOperations(view: $0).fleet($1) }
+        on(ControlMethods.testPackets) { try PeerOperations(view: $0).askForTestPackets($1) }
         on(ControlMethods.reserve) { try LeaseOperations(view: $0).reserve($1) }
         on(ControlMethods.release) { try LeaseOperations(view: $0).carryOut(.release, $1) }
         on(ControlMethods.drain) { try LeaseOperations(view: $0).carryOut(.move, $1) }
@@ -79,9 +79,18 @@ struct ControlHandlers: Sendable {
         on(ControlMethods.guestResume) { try GuestOperations(view: $0).resume($1) }
     }
 
+    /// A daemon that has ended cannot look at the machine. Until the next one takes over, it gives its last state, and is
+    /// not ready.
+    private func status() async -> StatusInfo {
+        if let status = try? await daemon.run({ StatusOperations(view: $0).status() }) { return status }
+        var last = await daemon.view.status
+        last.ready = false
+        return last
+    }
+
     private func guests() async -> GuestsInfo {
         let context = daemon.context
-        let hasClients = await !daemon.routing.guests.clients.isEmpty
+        let hasClients = await !daemon.node.routing.guests.clients.isEmpty
         let peers = hasClients ? await context.dataplane.clientPeers(of: context.configuration.instance) : []
         return await daemon.view.guests(peers)
     }
@@ -94,7 +103,7 @@ struct ControlHandlers: Sendable {
     /// The WireGuard device's peers.
     private func tunnels() async -> [WireGuardPeer] {
         let context = daemon.context
-        guard let settings = await daemon.view.gossip.settings, context.wireGuard(in: settings) != nil else {
+        guard let settings = await daemon.node.gossip.settings, context.setup.wireGuard(in: settings) != nil else {
             return []
         }
         return await context.dataplane.wireGuardPeers(of: context.configuration.instance)
@@ -103,7 +112,7 @@ struct ControlHandlers: Sendable {
     /// Returns the entries that the kernel should hold. `leasectl trace` and `routes` compare them with the actual
     /// entries.
     private func dataplane(_ query: LeaseSelection) async throws -> DataplaneInfo {
-        guard let input = await daemon.routing.goal?.input else {
+        guard let input = await daemon.node.routing.goal?.input else {
             throw ControlError(.unavailable, "the cluster's settings are not known yet; try again when it has joined")
         }
         let subnet = try query.subnet.map { try IPv4Block(requested: $0) }
@@ -116,32 +125,13 @@ struct ControlHandlers: Sendable {
     /// The journal, including events that are not on the disk yet. Oldest first.
     private func events(_ selection: EventSelection) async throws -> [EventInfo] {
         let written = try await daemon.context.store.events()
-        let unwritten = await daemon.storeScheduler.events
+        let unwritten = await daemon.node.unwrittenEvents
         return JournalClock.now.events(written, unwritten: unwritten).filter(selection.includes)
     }
 
     private func testPaths() async -> [MemberInfo] {
-        await daemon.feedRouting(.testPaths)
+        await daemon.feed(.routing(.testPaths))
         return await daemon.view.membersWithPaths
-    }
-
-    private static let maxTestPackets = 64
-
-    private func sendTestPackets(_ request: TestPacketRequest) async throws -> TestPacketInfo {
-        let peer = try await daemon.view.node(request.node, prefersLive: true)
-        var info = TestPacketInfo(sent: 0)
-        for (index, text) in request.addresses.prefix(Self.maxTestPackets).enumerated() {
-            guard let target = try? IPv4Address(parsing: text) else { continue }
-            let question: PeerRequest =
-                switch request.ports?.dropFirst(index).first.flatMap(AllowRule.Service.init(parsing:)) {
-                case .tcp(let ports): .callPort(ports.lowerBound, isTCP: true, of: target)
-                case .udp(let ports): .callPort(ports.lowerBound, isTCP: false, of: target)
-                default: .sendPacket(to: target)
-                }
-            guard case .answered(.count(let sent)) = await daemon.ask(question, of: peer) else { break }
-            info.sent += Int(sent)
-        }
-        return info
     }
 }
 

@@ -19,15 +19,14 @@ actor DataplaneWorker {
         self.request = request
     }
 
-    func reconcile(
-        _ input: PlanInput, members: MemberSets, keepsUnknown: Bool, depth: Reconciler.Depth, disconnects: Bool
-    ) -> Result<ReconcileReport, DataplaneError> {
-        Result { () throws(DataplaneError) in
+    func reconcile(_ work: Node.Reconciliation, members: MemberSets) -> Result<ReconcileReport, DataplaneError> {
+        let (input, keepsUnknown, depth) = (work.goal.input, work.goal.keepsUnknown, work.depth)
+        return Result { () throws(DataplaneError) in
             let driver = try openedDriver()
             // Before the routes, so that the answer to the first packet is let in.
             members.admit(input.ingress, keepsUnknown: keepsUnknown)
             let updated =
-                disconnects ? try driver.disconnect(input) : depth == .changes ? try? driver.update(input) : nil
+                work.disconnects ? try driver.disconnect(input) : depth == .changes ? try? driver.update(input) : nil
             var report =
                 if let updated { updated } else {
                     try driver.reconcile(input, keepsUnknown: keepsUnknown, findsForeignRoutes: depth == .allRoutes)

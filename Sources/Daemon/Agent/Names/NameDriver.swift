@@ -13,24 +13,6 @@ internal import StateFiles
 ///
 /// Create and use it on one thread; calls block on files.
 struct NameDriver {
-    /// The daemon's state, as far as names depend on it.
-    struct Situation: Equatable, Sendable {
-        var ownName: String
-        var ownSubnets: [AnyIPBlock]
-        var guests: [NameList.Entry]
-        var machines: [NodeID: NameDirectory.Machine]
-        var machineNames: MachineNames
-        var disputes = DisputedNames()
-        /// See `ArchivedLists.awaited`.
-        var awaited: Set<NodeID> = []
-        var rules = Rules.unmanaged
-        /// The containers that the rules name on this machine.
-        var openedNames: Set<String> = []
-    }
-
-    /// Whether allow rules apply, and if so, whether they name only this machine or also its containers.
-    enum Rules { case unmanaged, forMachine, forContainers }
-
     private let files: NameFiles
     private let log: Logger
     private let own: NodeID
@@ -39,7 +21,7 @@ struct NameDriver {
     private let refusals: RefusedQueries
     private let clock = BootClock()
     private var watch: FolderWatch?
-    private var last: Situation?
+    private var last: NameSituation?
     /// The hosts files with the machines' own names.
     private var machineHosts: [String: String] = [:]
     /// Why files in names.d cannot be read.
@@ -88,7 +70,7 @@ struct NameDriver {
         poll(&waited, nfds_t(waited.count), Int32(wait ?? -1))
     }
 
-    mutating func keepFiles(_ situation: Situation) {
+    mutating func keepFiles(_ situation: NameSituation) {
         let isNew =
             situation.ownSubnets != last?.ownSubnets || situation.guests != last?.guests
             || situation.rules != last?.rules || situation.openedNames != last?.openedNames
@@ -148,7 +130,7 @@ struct NameDriver {
         fileProblems = store.readSources()
     }
 
-    private mutating func listNames(_ situation: Situation) {
+    private mutating func listNames(_ situation: NameSituation) {
         let list = store.list(in: situation)
         namedAddresses =
             situation.rules == .unmanaged ? [:] : store.addresses(on: situation.ownName, in: situation.ownSubnets)

@@ -21,7 +21,7 @@ struct NameOperations: Sendable {
         guard first != nil || selection.from == nil else {
             throw ControlError(.badRequest, "\"from\" must be the \"next\" of an earlier answer")
         }
-        let (members, wanted) = (await daemon.gossip.members, selection.name.map { NameLabel($0) })
+        let (members, wanted) = (await daemon.node.gossip.members, selection.name.map { NameLabel($0) })
         var page = NamePage()
         for (node, listing) in listings where node >= first ?? node {
             guard page.names.count < Self.pageLength else {
@@ -55,8 +55,8 @@ struct NameOperations: Sendable {
         let status = try status()
         // The thread reports a failure.
         try? daemon.context.names.makeServersFiles()
-        await daemon.feedRouting(.namePort(status.port))
-        return await status.with(daemon.routing.reconciler.firewall)
+        await daemon.feed(.routing(.namePort(status.port)))
+        return await status.with(daemon.node.routing.reconciler.firewall)
     }
 
     private func status() throws(ControlError) -> NamesStatus {

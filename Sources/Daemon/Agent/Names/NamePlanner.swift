@@ -7,6 +7,24 @@ internal import LeaseLedger
 internal import Names
 internal import Routing
 
+/// The node's state, as far as names depend on it.
+struct NameSituation: Equatable, Sendable {
+    /// Whether allow rules apply, and if so, whether they name only this machine or also its containers.
+    enum Rules { case unmanaged, forMachine, forContainers }
+
+    var ownName: String
+    var ownSubnets: [AnyIPBlock]
+    var guests: [NameList.Entry]
+    var machines: [NodeID: NameDirectory.Machine]
+    var machineNames: MachineNames
+    var disputes = DisputedNames()
+    /// See `ArchivedLists.awaited`.
+    var awaited: Set<NodeID> = []
+    var rules = Rules.unmanaged
+    /// The containers that the rules name on this machine.
+    var openedNames: Set<String> = []
+}
+
 /// Decides whose names count, at which addresses, and when the `NameDriver` has to hear of that. Pure.
 struct NamePlanner: Sendable {
     enum Input {
@@ -24,7 +42,7 @@ struct NamePlanner: Sendable {
     enum Effect {
         /// Read the saved lists, pass them to gossip, and then give `restored`.
         case restore
-        case update(NameDriver.Situation)
+        case update(NameSituation)
         /// Pass these lists to gossip, and then give `changed`.
         case add([SignedDocument])
     }
@@ -105,7 +123,7 @@ struct NamePlanner: Sendable {
         let named = ledger.table.policy?.containers(on: gossip.nodeID)
         let disputes = DisputedNames(ledger.table)
         return .update(
-            NameDriver.Situation(
+            NameSituation(
                 ownName: ledger.own.name, ownSubnets: ledger.own.subnets(beside: ledger.heldClaim?.subnet, in: pool),
                 guests: routing.guestPlan(gossip)?.nameEntries(routing.devices) ?? [],
                 machines: Self.machines(gossip, ledger, pool, isLive),

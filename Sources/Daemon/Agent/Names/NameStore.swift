@@ -90,7 +90,7 @@ struct NameStore {
     }
 
     /// The names that this machine publishes.
-    func list(in situation: NameDriver.Situation) -> NameList {
+    func list(in situation: NameSituation) -> NameList {
         var list = NameList(
             sources: sourceTexts, stale: situation.rules == .forContainers ? staleSources : [],
             guests: situation.guests,
@@ -131,7 +131,7 @@ struct NameStore {
     }
 
     /// The names that a Compose service shares with containers or devices outside its project.
-    func sharedNames(in situation: NameDriver.Situation) -> [SharedName] {
+    func sharedNames(in situation: NameSituation) -> [SharedName] {
         let services = ServiceNames(sources: sourceTexts.values)
         guard !services.isEmpty else { return [] }
         var named = addresses(on: situation.ownName, in: situation.ownSubnets)

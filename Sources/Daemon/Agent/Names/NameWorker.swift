@@ -16,7 +16,7 @@ internal import Synchronization
 final class NameWorker: Sendable {
     private struct State {
         var isStopped = false
-        var situation: NameDriver.Situation?
+        var situation: NameSituation?
         var status: NamesStatus
         var directory: NameDirectory?
         var machineDNSNames: [IPv4Address: String] = [:]
@@ -97,7 +97,7 @@ final class NameWorker: Sendable {
         }
     }
 
-    func update(_ situation: NameDriver.Situation) {
+    func update(_ situation: NameSituation) {
         let isNew = state.withLock { state in
             defer { state.situation = situation }
             return state.situation != situation

@@ -1,146 +1,113 @@
-internal import Access
 internal import Addressing
 internal import ControlAPI
+internal import DataPath
 internal import Dataplane
+internal import Glibc
 internal import Gossip
-internal import Health
 internal import Inspection
 internal import Keys
 internal import LeaseLedger
 internal import LeaseStore
 internal import Logging
-internal import Paths
+internal import Netlink
+internal import POSIX
 internal import Routing
 internal import Settings
 
-/// The daemon's actor. It owns all state and runs on the thread that receives datagrams. Disk and netlink work runs on
-/// other threads, and the results come back as inputs. When idle, the actor sleeps until the next deadline.
+/// The shell around a `Node`. It turns sockets, the timer, the disk and the kernel into inputs, and carries the effects
+/// out. It decides nothing.
+///
+/// The actor runs on the thread that receives datagrams, and sleeps until the node's next deadline. Disk and netlink work
+/// runs on other threads, and its results come back as inputs.
 actor Daemon {
     let context: DaemonContext
-    private let setup: ClusterView.Setup
     let nodeID: NodeID
-    let log: Logger
-    let clock = BootClock()
-    let kernelWatch = KernelWatch()
-    let deviceWatch: DeviceWatch
+    private(set) var node: Node
+
+    private let log: Logger
+    private let clock = BootClock()
+    private let kernelWatch = KernelWatch()
     private let firewallWatch = FirewallWatch()
-    var gossip: Gossip
+    private let deviceWatch: DeviceWatch
+    private let frames: FrameRelay
+    private var multicast: Multicast
+    private var probeSocket: ProbeSocket?
 
-    // Store
-    var storeScheduler: StoreScheduler
-    private var claimAges = ClaimAges()
-    /// Requests to other nodes that have not been answered yet.
-    private var requests: [UInt64: CheckedContinuation<PeerReply, Never>] = [:]
-    /// Why the node sends nothing: its sequence numbers cannot be made durable.
-    let writeFailure: StoreError?
-
-    // Security
-    var keyTracker: KeyTracker
-    let keyFileReads = SurveyWorker<KeyRing?>()
-    /// The operator's change of the roster that waits for the disk.
-    var rosterProposal: CheckedContinuation<Bool, Never>?
-
-    // Addresses and names
-    var addresses: AddressTracker
-    var multicast: Multicast
-    private var seeds = Seeds()
-    var namePlanner: NamePlanner
-
-    // Data plane
-    var routing: Routing
-    let frames: FrameRelay
-    var probeSocket: ProbeSocket?
-    /// The latest write of the file of paths.
-    var storingPaths: Task<Void, Never>?
-
-    // Reports
-    let startedAt = BootClock().now
-    let surveys = SurveyWorker<MachineFacts>()
-    let nextStartChecks = SurveyWorker<[StatusInfo.Note]>()
-    var checksums = ChecksumWatch()
-    var connections = ConnectionWatch()
-    var fleetSurvey = FleetSurvey()
-    var lastReport: (bytes: [UInt8], at: Instant)?
-    /// Limits the events of paths in the journal, so that a path that comes and goes does not wear out the disk.
-    var pathEventBudget = WorkBudget(burst: 32, interval: .seconds(600))
-
-    private(set) var isStopping = false
+    /// The input that is being handled, and the results that its effects have given at once.
+    private var inputs: [Node.Input] = []
+    /// The clients that wait for the reply to a command, by its number.
+    private var clients: [UInt64: CheckedContinuation<any Sendable, any Error>] = [:]
+    private var lastClient: UInt64 = 0
     /// Whether `run` has returned. Another daemon may have the loop by now.
-    private(set) var hasEnded = false
+    private var hasEnded = false
     private let ended: AsyncStream<DaemonEnd>
     private let end: AsyncStream<DaemonEnd>.Continuation
 
+    private static let endedError = ControlError(.unavailable, "feltd is stopping or starting again; try again")
+
     nonisolated var unownedExecutor: UnownedSerialExecutor { context.transport.loop.asUnownedSerialExecutor() }
 
-    init(
-        context: DaemonContext, gossip: Gossip, own: OwnState, attachment: NetworkAttachment,
-        guests: GuestReading, writeFailure: StoreError? = nil
-    ) {
+    init(_ node: Node, context: DaemonContext) {
+        self.node = node
         self.context = context
-        deviceWatch = DeviceWatch(worker: context.dataplane)
-        setup = ClusterView.Setup(context)
-        self.writeFailure = writeFailure
-        self.gossip = gossip
-        nodeID = gossip.nodeID
-        storeScheduler = StoreScheduler(
-            own: own, revocations: context.storedRevocations, absent: context.storedAbsences,
-            hasPeers: !context.unverified.isEmpty)
-        routing = Routing(
-            context.routingOptions, attachment: attachment,
-            inheriting: context.inheritance(over: attachment.underlay, guests: guests, isManaged: gossip.isManaged),
-            seed: .random(in: .min ... .max), at: clock.now)
-        addresses = AddressTracker(
-            attachment, context.configuration, clusterID: context.clusterID, publicAddress: context.publicAddress,
-            knownAs: own.record?.record.endpoint, devices: routing.guests.links, seed: .random(in: .min ... .max))
-        multicast = Multicast(context.transport.socket)
-        namePlanner = NamePlanner(storedAbsences: context.storedAbsences, at: clock.now)
-        frames = FrameRelay(
-            transport: context.transport, nodeID: gossip.nodeID, relays: context.firstRecord.relaysPackets)
+        nodeID = node.gossip.nodeID
         log = context.log
-        keyTracker = KeyTracker(file: context.keyRing, randomSeed: .random(in: .min ... .max))
+        deviceWatch = DeviceWatch(worker: context.dataplane)
+        frames = FrameRelay(
+            transport: context.transport, nodeID: nodeID, relays: context.setup.firstRecord.relaysPackets)
+        multicast = Multicast(context.transport.socket)
         (ended, end) = AsyncStream.makeStream(bufferingPolicy: .bufferingOldest(1))
+        context.transport.use(DatagramSealer(ring: node.keys.ring, door: node.keys.door))
     }
 
-    /// A snapshot of this node's state, with fresh readings.
-    var view: ClusterView {
-        let readings = ClusterView.Readings(
-            counters: context.transport.counters.merging(frames.counters) { $1 },
-            incompatiblePeers: context.transport.incompatiblePeers.recent(at: clock.now),
-            uplink: context.transport.uplinkReading, storeWrites: context.store.writes,
-            storeWritingSeconds: context.store.writingSeconds, names: context.names.status,
-            directory: context.names.directory, machineDNSNames: context.names.machineDNSNames,
-            cutProtocols: connections.cutProtocols(at: clock.now))
-        return makeView(with: readings)
+    /// A snapshot of the node's state, with fresh readings.
+    var view: ClusterView { node.view(with: readings, at: clock.now) }
+
+    private var readings: ClusterView.Readings {
+        var readings = ClusterView.Readings()
+        readings.counters = context.transport.counters.merging(frames.counters) { $1 }
+        readings.incompatiblePeers = context.transport.incompatiblePeers.recent(at: clock.now)
+        readings.uplink = context.transport.uplinkReading
+        readings.storeWrites = context.store.writes
+        readings.storeWritingSeconds = context.store.writingSeconds
+        readings.names = context.names.status
+        readings.directory = context.names.directory
+        readings.machineDNSNames = context.names.machineDNSNames
+        return readings
     }
 
-    /// Events need no readings, which take longer than all the rest.
-    func makeView(with readings: ClusterView.Readings = .init()) -> ClusterView {
-        ClusterView(
-            setup: setup, gossip: gossip, keyTracker: keyTracker, storeScheduler: storeScheduler, routing: routing,
-            readings: readings, claimAges: claimAges, now: clock.now)
+    // MARK: Start and end
+
+    /// Starts the threads that deliver the daemon's inputs.
+    /// - Parameter requester: the port of the socket that changes the kernel.
+    nonisolated func startThreads(requester: UInt32) {
+        @Sendable func feedOnLoop(_ daemon: Daemon?, _ input: Node.Input) { daemon?.assumeIsolated { $0.feed(input) } }
+        context.transport.start(
+            datagrams: { [weak self] in feedOnLoop(self, .datagrams($0)) },
+            frames: { [frames] in frames.receive($0) },
+            beacons: { [weak self] in feedOnLoop(self, .gossip(.beacon($0, from: $1))) },
+            unreachable: { [weak self] in feedOnLoop(self, .gossip(.portUnreachable($0))) },
+            tick: { [weak self] in feedOnLoop(self, .tick) })
+        frames.onFirstPacket { [weak self] node in Task { [self] in await self?.feed(.routing(.packet(of: node))) } }
+        guard context.configuration.request.backend?.carriesPackets != false else { return }
+        kernelWatch.start(
+            requester: requester, log: log,
+            isEcho: { [worker = context.dataplane] in await worker.isConfirmed(by: $0) },
+            linkChanged: { [weak self] in await self?.readLinkChanges() },
+            underlayMayMove: { [weak self, deviceWatch] in
+                deviceWatch.networkChanged()
+                await self?.feedReconciler(.networkChanged)
+            },
+            entriesMayDiffer: { [weak self] in await self?.feedReconciler(.kernelChanged(mayBeInFront: $0)) })
+        firewallWatch.start(table: context.configuration.instance.table, log: log) { [weak self] in
+            await self?.feedReconciler(.rulesChanged)
+        }
     }
 
     func run() async -> DaemonEnd {
-        if let writeFailure {
-            awaitStore(writeFailure)
-        } else {
-            context.transport.publish(context.firstRecord.endpoints.map(\.address))
-            feedGossip(.addresses(addresses.firstAddresses(overlay: gossip.settings?.pool.network)))
-            feedGossip(.start)
-            feedAddresses(.publish)
-            startAudits()
-            startSelfChecks()
-        }
+        feed(.start)
         startWatchdog()
-        // Covers changes between the first read of the network and the start of the watch.
-        feedReconciler(.networkChanged)
-        var reason = DaemonEnd.stopped
-        for await given in ended {
-            reason = given
-            break
-        }
-        // Background tasks end with the daemon.
-        isStopping = true
+        let reason = await ended.first { _ in true } ?? .node(.stopped)
         hasEnded = true
         context.transport.stop()
         frames.stop()
@@ -149,272 +116,411 @@ actor Daemon {
         probeSocket = nil
         firewallWatch.stop()
         context.names.stop()
+        for client in clients.values { client.resume(throwing: Self.endedError) }
+        clients = [:]
         return reason
     }
 
-    /// Starts the threads that deliver the daemon's inputs.
-    /// - Parameter requester: the port of the socket that changes the kernel.
-    nonisolated func startThreads(requester: UInt32) {
-        context.transport.start(
-            datagrams: { [weak self] batch in self?.assumeIsolated { $0.receive(batch) } },
-            frames: { [frames] in frames.receive($0) },
-            beacons: { [weak self] beacon, source in
-                self?.assumeIsolated { $0.feedGossip(.beacon(beacon, from: source)) }
-            },
-            unreachable: { [weak self] endpoint in self?.assumeIsolated { $0.portUnreachable(endpoint) } },
-            tick: { [weak self] in self?.assumeIsolated { $0.tick() } })
-        frames.onFirstPacket { [weak self] node in Task { [self] in await self?.feedRouting(.packet(of: node)) } }
-        guard context.configuration.request.backend?.carriesPackets != false else { return }
-        kernelWatch.start(
-            requester: requester, log: log,
-            isEcho: { [worker = context.dataplane] in await worker.isConfirmed(by: $0) },
-            linkChanged: { [weak self] in await self?.followLink() },
-            underlayMayMove: { [weak self, deviceWatch] in
-                deviceWatch.networkChanged()
-                await self?.feedReconciler(.networkChanged)
-            },
-            entriesMayDiffer: { [weak self] mayBeInFront in
-                await self?.feedReconciler(.kernelChanged(mayBeInFront: mayBeInFront))
-            })
-        firewallWatch.start(table: context.configuration.instance.table, log: log) { [weak self] in
-            await self?.feedReconciler(.rulesChanged)
+    /// SIGTERM: the data plane and the lease stay.
+    func stop() {
+        context.services.notify("STOPPING=1")
+        feed(.stop)
+    }
+
+    private func finish(_ reason: DaemonEnd) {
+        end.yield(reason)
+        end.finish()
+    }
+
+    /// Notifies the service manager that the actor still runs, twice per watchdog interval.
+    private func startWatchdog() {
+        guard let limit = context.services.watchdog else { return }
+        Task { [weak self] in
+            while true {
+                do { try await Task.sleep(for: limit / 2) } catch { return }
+                guard let self else { return }
+                self.context.services.signOfLife()
+            }
         }
     }
 
     // MARK: Inputs
 
-    /// Handles datagrams that have been opened.
-    private func receive(_ datagrams: [OpenedDatagram]) {
-        let admitted = datagrams.filter(admits)
-        let door = keyTracker.state?.sealingID
-        // In a managed cluster, a key older than the door key only earns a member the door key.
-        let current = admitted.filter { !gossip.isManaged || keyTracker.state?.isOutdated($0.key) != true }
-        for datagram in current where !gossip.isManaged || datagram.key != door { noteAddresses(of: datagram) }
-        advance(
-            .datagrams(current.map { IncomingDatagram(bytes: $0.bytes, source: $0.source, isAtDoor: $0.key == door) }))
-        for datagram in admitted { noteKey(of: datagram) }
-        arm()
-    }
-
-    private func followLink() {
-        feedRouting(.link(kernelWatch.takeLinkChanges() ?? LinkChange.read(routing.reconciler.underlay)))
-    }
-
-    private func portUnreachable(_ endpoint: Endpoint) { feedGossip(.portUnreachable(endpoint)) }
-
-    /// SIGTERM: the data plane and the lease stay.
-    func stop() async {
-        guard !isStopping else { return }
-        isStopping = true
-        log.info("stopping; the lease and the data plane stay", id: "stopping")
-        context.services.notify("STOPPING=1")
-        feedRouting(.stop)
-        feedGossip(.leave)
-        await write(storeScheduler.batch)
-        await storeClusterTime()
-        await storingPaths?.value
-        await handOverKeepalives()
-        await storeKeyFileDigest()
-        await context.names.archive(log: log)
-        finish(.stopped)
-    }
-
-    private func tick() {
-        let now = clock.now
-        if let due = routing.nextDeadline, due <= now { feedRouting(.tick) }
-        if let due = keyTracker.nextDeadline, due <= now { feedKeyTracker(.tick(live: gossip.liveKeyPeers)) }
-        if let due = storeScheduler.nextDeadline, due <= now { feedStoreScheduler(.tick) }
-        if let due = addresses.nextDeadline, due <= now { feedAddresses(.tick) }
-        if let due = namePlanner.nextDeadline, due <= now { feedNames(.tick) }
-        feedGossip(.tick)
-    }
-
-    func feedGossip(_ input: GossipInput) {
-        advance(input)
-        arm()
-    }
-
-    /// - Parameter key: seals the datagrams instead of the ring's first key.
-    func advance(_ input: GossipInput, sealingWith key: KeyID? = nil) {
-        guard writeFailure == nil else { return }
-        let effects = gossip.handle(input, at: clock.now)
-        for case .rosterChanged in effects { useRosterKeys() }
-        // Datagrams go first because peers wait for them. The log and watchers can wait.
-        for case .send(let plaintext, let destination) in effects {
-            context.transport.send(plaintext, to: destination, key: key)
+    /// An input that an effect gives at once waits until the effects before it are done. Otherwise one of them could undo
+    /// what that input causes.
+    func feed(_ input: Node.Input) {
+        guard !hasEnded else { return }
+        inputs.append(input)
+        guard inputs.count == 1 else { return }
+        while let input = inputs.first {
+            for effect in node.handle(input, at: clock.now, unixTime: Double(time(nil))) { carryOut(effect) }
+            inputs.removeFirst()
         }
-        // Before the other effects, so that whatever they cause meets the new goal.
-        let routed = routing.handle(.gossip(effects), gossip, at: clock.now)
-        for effect in effects { carryOut(effect) }
-        carryOut(routed)
-        for input in effects.nameInputs { feedNames(input) }
+        context.transport.loop.wake(at: node.nextDeadline)
     }
 
-    func finish(_ reason: DaemonEnd) {
-        end.yield(reason)
-        end.finish()
+    /// Runs an operator's command.
+    func run<Reply>(_ command: @escaping Decision<Reply>.Step) async throws -> Reply {
+        guard !hasEnded else { throw Self.endedError }
+        let reply = try await withCheckedThrowingContinuation { client in
+            lastClient += 1
+            clients[lastClient] = client
+            feed(.command({ try command($0).erased }, number: lastClient))
+        }
+        guard let reply = reply as? Reply else { throw ControlError(.failed, "the command has given another's reply") }
+        return reply
     }
 
-    /// Sets the event loop's timer.
-    func arm() {
-        let next = [
-            gossip.nextDeadline, routing.nextDeadline, keyTracker.nextDeadline, storeScheduler.nextDeadline,
-            addresses.nextDeadline, namePlanner.nextDeadline,
-        ].lazy.compactMap(\.self).min()
-        context.transport.loop.wake(at: isStopping ? nil : next)
-    }
-}
+    private func feedReconciler(_ input: Reconciler.Input) { feed(.routing(.kernel(input))) }
 
-/// Carries out the effects of the gossip state machine.
-extension Daemon {
-    func carryOut(_ effect: GossipEffect) {
+    private func readLinkChanges() {
+        feed(.routing(.link(kernelWatch.takeLinkChanges() ?? LinkChange.read(node.routing.reconciler.underlay))))
+    }
+
+    // MARK: Effects
+
+    private func carryOut(_ effect: Node.Effect) {
         switch effect {
-        case .send, .ownersChanged, .documentsChanged: break
-        case .sendAtDoor(let plaintext, let endpoint):
-            context.transport.send(plaintext, to: endpoint, key: keyTracker.state?.sealingID)
+        case .reply(let result, let number): clients.removeValue(forKey: number)?.resume(with: result)
+        case .job(let job, let ticket): begin(job, ticket: ticket)
+        case .log(let level, let message, let id, let details): log.log(level, message, id: id, details)
+        case .publish(let event): context.publish(event)
+        case .ready(let subnet): context.services.notify("READY=1\nSTATUS=holds \(subnet?.description ?? "no subnet")")
+        case .end(.stopped):
+            Task {
+                await context.names.archive(log: log)
+                finish(.node(.stopped))
+            }
+        case .end(let reason): finish(.node(reason))
+
+        case .send(let plaintext, let endpoint, let key): context.transport.send(plaintext, to: endpoint, key: key)
+        case .multicast(let plaintext, let group, let lan):
+            if multicast.direct(group.address, into: lan) { context.transport.send(plaintext, to: group) }
         case .sendFromPort(let port, let plaintext, let endpoint):
             context.transport.send(plaintext, to: endpoint, fromPort: port) { [weak self] spare, answer in
-                await self?.feedGossip(.answeredAtSparePort(spare, IncomingDatagram(bytes: answer, source: endpoint)))
+                await self?.feed(
+                    .gossip(.answeredAtSparePort(spare, IncomingDatagram(bytes: answer, source: endpoint))))
             }
-        case .portMoved(let endpoint, let port):
-            let source = port.map { "port \($0), because only new flows are answered" } ?? "the usual port again"
-            log.notice("packets to \(endpoint) leave from \(source)", id: "port-moved", ["endpoint": "\(endpoint)"])
-        case .saveAccess(let state): save(state)
-        case .rosterChanged(let previous): rosterChanged(from: previous)
-        case .refused(let reason, let endpoint): refused(reason, by: endpoint)
-        case .keepalive(let endpoint, let beacon): context.transport.sendKeepalive(beacon, to: endpoint)
-        case .pathChanged: feedAddresses(.tick)
-        case .resolveSeeds: resolveSeeds()
-        case .commit(let commit):
-            // An earlier effect of the same input may have led to a later commit already.
-            guard let ledger = gossip.ledger, ledger.uncommitted?.version == commit.record.version else { break }
-            feedStoreScheduler(
-                .commit(commit, tenureSeconds: ledger.tenureSeconds(at: clock.now), time: ledger.time(at: clock.now)))
-        case .peersChanged(let peers):
-            peers.forEach(noteClaim)
-            feedKeyTracker(.peersChanged(peers.compactMap { gossip.keyPeer($0) }))
-            feedStoreScheduler(.peersChanged(peers))
-        case .revocationsChanged: feedStoreScheduler(.revocationsChanged(gossip.ledger?.table.revocations ?? [:]))
-        case .settled(let settings):
-            settled(settings)
-            showKeys()
-            feedAddresses(.publish)
-        case .contradicted(let settings):
-            finish(.failed(.contradiction(context.configuration.request.differences(from: settings))))
-        case .objected(let reason): finish(.failed(StartFailure(reason, status: StartFailure.usage)))
-        case .takeNewIdentity:
-            log.error(
-                "another machine runs with this node's identity (a cloned disk?); taking a new identity and subnet",
-                id: "identity-contested")
-            finish(.newIdentity)
-        case .keyRing(let sealed, let sender): mergeKeys(sealed, from: sender)
-        case .welcomed(let node): if let peer = gossip.keyPeer(node) { feedKeyTracker(.welcomed(peer)) }
-        case .requestEnded(let number, let reply): requestEnded(number, reply)
-        case .requested(let request, let number, let peer): answer(request, number: number, to: peer)
-        case .translated(let endpoint): translated(as: endpoint)
-        case .event(let event): notify(event)
+        case .keepalive(let beacon, let endpoint): context.transport.sendKeepalive(beacon, to: endpoint)
+        case .useKeys(let keys): context.transport.use(DatagramSealer(ring: keys.ring, door: keys.door))
+        case .useAddresses(let sources, let lans):
+            context.transport.publish(sources)
+            if let lans { context.transport.setLANs(lans) }
+        case .listen(let groups): listen(to: groups)
+        case .resolveSeeds(let seeds): resolve(seeds)
+        case .placeProbeSocket(let endpoint, let checksAddress): placeProbeSocket(at: endpoint, checksAddress)
+        case .countOnUplink(let size, let address): context.transport.countOnUplink(size, for: .paths, at: address)
+        case .routeFrames(let route, let node, let metering, let port):
+            frames.setRoute(route, to: node, metering: metering, devicePort: port)
+
+        case .write(let write): begin(write)
+        case .reserveNumbers: reserveNumbers()
+        case .verify(let records): verify(records)
+        case .readGuests: Task { feed(.routing(.guests(await context.store.readGuests()))) }
+        case .readKeyFile: Task { feed(.keyFile(await context.inspector.readKeyFile())) }
+        case .eraseInvitation(let token): Threads.start { ServiceFiles().eraseInPlace(token) }
+
+        case .machine(let effect): carryOut(effect)
+        case .checkConflicts(let settings, let underlay):
+            Task {
+                let conflict = await context.conflict(of: settings, isMember: false, underlay: underlay)
+                if let conflict { finish(.node(.failed(conflict))) } else { feed(.settingsFit(settings)) }
+            }
+        case .reconcile(let reconciliation): reconcile(reconciliation)
+        case .handOver(let reconciliation):
+            Task {
+                let outcome = await context.dataplane.reconcile(reconciliation, members: context.firewall.members)
+                guard case .failure(let error) = outcome else { return feed(.handedOver(problem: nil)) }
+                feed(.handedOver(problem: "\(error)"))
+            }
+        case .keepRules(let plan, let members):
+            if let members { context.firewall.members.begin(with: members) }
+            Task { feedReconciler(.rulesKept(await context.firewall.keep(plan))) }
+        case .checkInterfaces(let reviewsFlows): checkInterfaces(reviewsFlows: reviewsFlows)
+        case .reviewFlows: Task { [bridges = context.firewall.bridges] in await bridges.reviewFlows() }
+        case .readPathEnd(let query): readPathEnd(query)
+        case .watchDevices(let links):
+            deviceWatch.watch(links) { [weak self] in await self?.feed(.routing(.deviceSightings($0))) }
+        case .searchContainers(let subnet, let device):
+            Task {
+                let found = await context.dataplane.attachedEndpoints(in: subnet, besides: device)
+                feed(.containersSearched(in: subnet, found: found.first))
+            }
+        case .findListeners(let subnet, let guests, let underlay):
+            Task {
+                let all = await context.firewall.containers(in: subnet, besides: underlay)
+                let containers = all.filter { !guests.contains($0) }.shuffled()
+                feed(.listeners(await context.firewall.listeners(of: containers), containers: containers))
+            }
+        case .readConnections(let tables, let occasion):
+            feed(.connections(tables.flatMap { try? ConnectionCounts(reading: $0) }, occasion))
+        case .readPacketCounters:
+            let text = String(decoding: (try? Files.read("/proc/thread-self/net/snmp")) ?? [], as: UTF8.self)
+            feed(.packetCounters(MachineSurvey.packetCounters(in: text)))
+        // nftables notifies about every change, iptables-legacy about none.
+        case .beginAudit: feed(.audit(hasSilentFirewall: OtherFirewalls.hasLegacyTables))
+        case .publishLease(let lease): publish(lease)
+        case .withdrawLease: withdrawLease()
+
+        case .restoreNames: restoreNames()
+        case .updateNames(let situation): context.names.update(situation)
+        case .addNames(let lists): Task { await addNames(lists, then: .namesAdded) }
         }
     }
 
-    private func translated(as endpoint: Endpoint) {
-        log.info("peers see this node at \(endpoint): it is behind NAT", id: "behind-nat", ["endpoint": "\(endpoint)"])
+    private func carryOut(_ effect: Routing.MachineEffect) {
+        let instance = context.configuration.instance
+        switch effect {
+        case .readAttachment(let kept, let destinations):
+            Task {
+                let outcome = await context.dataplane.attachment(keeping: kept, destinations: destinations)
+                feed(.routing(.attachment(outcome, destinations: destinations)))
+            }
+        case .readLink(let underlay): feed(.routing(.link(LinkChange.read(underlay))))
+        case .forgetNeighbours(let addresses, let underlay): LinkChange.forget(addresses, on: underlay)
+        case .confirmNeighbours(let addresses, let underlay): LinkChange.confirm(addresses, on: underlay)
+        case .sendProbe(let probe, let endpoint): probeSocket?.send(probe, to: endpoint)
+        case .sendKernelProbe(let probe, let source, let device):
+            guard let socket = KernelProbeSocket(for: probe) else { return feed(.routing(.kernelProbeNotSent(probe))) }
+            guard socket.send(from: source, through: device) else { return }
+            Task { [weak self] in
+                if let answer = await socket.answer() { await self?.feed(.routing(.kernelAnswer(probe, answer))) }
+            }
+        case .openFrameSocket: feed(.routing(.frameSocket(port: frames.openLoopback())))
+        case .readCounters:
+            Task {
+                let counters = await context.dataplane.wireGuardPeers(of: instance).map {
+                    ($0.publicKey, TrafficCounters(sent: $0.sentBytes, received: $0.receivedBytes))
+                }
+                feed(.routing(.counters(Dictionary(counters) { first, _ in first })))
+            }
+        case .readSession(let node, let key):
+            Task {
+                let peers = await context.dataplane.wireGuardPeers(of: instance)
+                guard let peer = peers.first(where: { $0.publicKey == key }) else { return }
+                let state: TunnelSession.State =
+                    peer.hasSession ? .current : peer.lastHandshake == nil ? .none : .expired
+                feed(.routing(.session(TunnelSession(state, receivedBytes: peer.receivedBytes), with: node)))
+            }
+        case .restartHandshake(let key): Task { await context.dataplane.restartHandshake(with: key, of: instance) }
+        case .forgetSource(let endpoint): context.transport.forgetSource(for: endpoint)
+        case .resolve(let name, let node):
+            Task { [weak self] in
+                var found: [Endpoint] = []
+                if let host = try? HostPort(parsing: name) { found = await Resolver.resolve(host, defaultPort: 0) }
+                await self?.feed(.routing(.resolved(node, found.map(\.address))))
+            }
+        }
     }
 
-    private func noteClaim(of node: NodeID) {
-        claimAges.note(gossip.ledger?.table[node]?.claim, of: node, at: clock.now)
+    // MARK: Commands' jobs
+
+    private func begin(_ job: MachineJob, ticket: UInt64) {
+        func end(with outcome: MachineJob.Outcome) { feed(.jobEnded(ticket: ticket, .success(outcome))) }
+        func run(_ work: @escaping @Sendable (DaemonContext) async throws -> MachineJob.Outcome) {
+            Task {
+                do { end(with: try await work(context)) } catch { feed(.jobEnded(ticket: ticket, .failure(error))) }
+            }
+        }
+        switch job {
+        case .takeReadings: end(with: .readings(readings))
+        case .inspect(let inspection): Task { end(with: .findings(await context.inspector.inspect(inspection))) }
+        case .countContainers(let subnet, let device):
+            run { .containers(await $0.dataplane.attachedEndpoints(in: subnet, besides: device).count) }
+        case .findLink(let target, let network):
+            run { context in
+                do {
+                    return .link(.success(try await context.dataplane.link(to: target, outside: network)))
+                } catch let refusal as DeviceLink.Refusal {
+                    return .link(.failure(refusal))
+                }
+            }
+        case .findTakenAddresses(let subnet):
+            run { .takenAddresses(try await $0.dataplane.takenGuestAddresses(in: subnet), in: subnet) }
+        case .checkClientGateway(let network):
+            run { context in
+                do {
+                    try await context.dataplane.checkClientGateway(context.setup.clientGateway, network: network)
+                    return .clientGateway(ownAddresses: .success(try await context.dataplane.ownAddresses()))
+                } catch {
+                    return .clientGateway(ownAddresses: .failure(error))
+                }
+            }
+        case .sendTestPacket(let target, let source):
+            end(
+                with: .packet(
+                    isSent: TestPacket.call(target.port, isTCP: target.isTCP, of: target.address, from: source)))
+        case .changeGuests(let dryRun, let edit):
+            Task {
+                let (file, result) = await context.store.changeGuests(dryRun: dryRun, edit)
+                end(with: .guests(file, result))
+            }
+        }
     }
 
-    private func resolveSeeds() {
-        let (seeds, port) = (context.seeds, context.bindPort)
-        Task { [weak self] in
+    // MARK: Sockets
+
+    private func listen(to groups: Set<MulticastMembership>) {
+        guard let code = multicast.listen(to: groups) else { return }
+        guard code != 0 else { return log.notice("multicast works again", id: "discovery-works") }
+        log.warning("cannot use multicast to find peers (\(errorText(code))); trying again", id: "discovery-failed")
+    }
+
+    private func resolve(_ seeds: [HostPort]) {
+        Task { [weak self, port = context.configuration.bindPort] in
             var results: [(seed: HostPort, found: [Endpoint])] = []
             for seed in seeds { results.append((seed, await Resolver.resolve(seed, defaultPort: port))) }
-            await self?.resolved(results)
+            await self?.feed(.seedsResolved(results))
         }
     }
 
-    private func resolved(_ results: [(seed: HostPort, found: [Endpoint])]) {
-        let (endpoints, lost) = seeds.accept(results, own: (gossip.ledger?.own ?? context.firstRecord).endpoints)
-        for seed in lost {
-            log.warning(
-                "no address is found for \(seed), given with --join", id: "seed-unresolved", ["seed": "\(seed)"])
-        }
-        feedGossip(.seeds(endpoints))
+    private func placeProbeSocket(at wanted: Endpoint?, _ checksAddress: Bool) {
+        let isInPlace = probeSocket?.endpoint == wanted
+        guard !isInPlace || checksAddress else { return }
+        let isUsable = wanted?.address.v4.map { wanted?.address.isUnspecified == true || !PathEnd.lacksAddress($0) }
+        guard !isInPlace || isUsable == false else { return }
+        // The previous socket has to be closed first, because it may have the port.
+        probeSocket = nil
+        context.transport.loop.watch(nil)
+        guard let wanted, isUsable != false, let socket = ProbeSocket(binding: wanted, beside: context.transport.socket)
+        else { return }
+        probeSocket = socket
+        let read: @Sendable () -> Void = { [weak self] in self?.assumeIsolated { $0.receiveProbe() } }
+        context.transport.loop.watch((socket.descriptor.number, read))
     }
 
-    private func settled(_ settings: NetworkSettings) {
-        // Records restored from the store are in the table by now, and are not new.
-        gossip.ledger?.table.all.forEach { noteClaim(of: $0.nodeID) }
-        if let failure = context.configuration.objection(to: settings) { return finish(.failed(failure)) }
-        let (context, underlay) = (context, routing.reconciler.underlay)
-        Task { [weak self] in
-            if let conflict = await context.conflict(of: settings, isMember: false, underlay: underlay) {
-                await self?.finish(.failed(conflict))
-                return
-            }
-            await self?.useKernel()
+    /// Reads only one probe, so that a flood fills only the kernel's buffer and leaves gossip its turn.
+    private func receiveProbe() {
+        if let (probe, source) = probeSocket?.receive() { feed(.routing(.probe(probe, from: source))) }
+    }
+
+    // MARK: The disk
+
+    /// Tasks of this actor reach the writer's thread in the order in which they are created.
+    private func begin(_ write: Node.Write) {
+        Task {
+            guard !hasEnded else { return }
             do {
-                try await context.store.saveSettings(clusterID: context.clusterID, settings)
+                let wasBehind = try await context.store.write(write.content, of: context.setup.clusterID)
+                feed(.written(write, problem: nil, wasBehind: wasBehind))
             } catch {
-                await self?.feedStoreScheduler(.failed(problem: "\(error)"))
+                feed(.written(write, problem: "\(error)"))
             }
         }
     }
 
-    /// Called when nothing on this machine conflicts with the network's settings.
-    private func useKernel() {
-        feedStoreScheduler(.mayPublish)
-        feedRouting(.kernelIsFree)
-    }
-}
-
-/// Requests to peers, and answers to theirs.
-extension Daemon {
-    func ask(_ request: PeerRequest, of peer: NodeID) async -> PeerReply {
-        await withCheckedContinuation { waiting in
-            let number = UInt64.random(in: .min ... .max)
-            requests[number] = waiting
-            feedGossip(.request(request, to: peer, number: number))
+    private func reserveNumbers() {
+        Task {
+            do {
+                let state = try await context.store.reserve(for: nodeID)
+                log.notice("the store works again; starting with what it holds", id: "store-recovered")
+                finish(.storeRecovered(state))
+            } catch {
+                feed(.numbersNotReserved(problem: "\(error)"))
+            }
         }
     }
 
-    private func requestEnded(_ number: UInt64, _ reply: PeerReply) {
-        requests.removeValue(forKey: number)?.resume(returning: reply)
+    private func verify(_ records: [SignedRecord]) {
+        Task.detached(priority: .background) { [weak self, clusterID = context.setup.clusterID] in
+            for start in stride(from: 0, to: records.count, by: 64) {
+                let damaged = records[start...].prefix(64).filter { !NodeIdentity.verify($0, clusterID: clusterID) }
+                if !damaged.isEmpty { await self?.feed(.damaged(damaged)) }
+                await Task.yield()
+            }
+        }
     }
 
-    /// Answers a peer's request about this machine.
-    private func answer(_ request: PeerRequest, number: UInt64, to peer: NodeID) {
+    // MARK: The kernel
+
+    private func reconcile(_ reconciliation: Node.Reconciliation) {
+        // A task of this actor goes straight to the worker's thread and back.
+        Task {
+            let members = context.firewall.members
+            let outcome = await context.dataplane.reconcile(reconciliation, members: members)
+            var mayHaveMissed = false
+            if case .success(let report) = outcome {
+                let interest = KernelInterest(reconciliation.goal.input, devices: report.devices)
+                mayHaveMissed = kernelWatch.follow(interest, requester: report.requester)
+            }
+            feedReconciler(.reconciled(outcome, mayHaveMissed: mayHaveMissed))
+            // An owner's rule may tell members' addresses from others.
+            if members.hasOutdatedList { feedReconciler(.rulesChanged) }
+        }
+    }
+
+    private func checkInterfaces(reviewsFlows: Bool) {
+        let worker = context.firewall
         Task { [weak self] in
-            guard let self, let answer = await self.answer(to: request, of: peer) else { return }
-            await self.feedGossip(.deliver([.answer(answer, number: number)], to: peer))
+            // A check of the firewall tries again, and reports a lasting failure.
+            do { try await worker.bridges.update() } catch { await self?.feedReconciler(.rulesChanged) }
+            if reviewsFlows { await worker.bridges.reviewFlows() }
+        }
+        Task { [weak self] in if await worker.isOutdated() { await self?.feedReconciler(.rulesChanged) } }
+    }
+
+    private func readPathEnd(_ query: Routing.PathEndQuery) {
+        let source = probeSocket.flatMap { $0.endpoint.address.isUnspecified ? nil : $0.endpoint.address.v4 }
+        Task {
+            let end = await context.dataplane.pathEnd(to: query.subnet, from: source, devices: query.devices)
+            let socket: Routing.ProbeSocketState = probeSocket.map { $0.isRefused ? .refused : .open } ?? .missing
+            feed(.routing(.pathEnd(query, end, socket: socket)))
         }
     }
 
-    private func answer(to request: PeerRequest, of peer: NodeID) async -> PeerAnswer? {
-        switch request {
-        case .command, .reportPathEnd, .avoidPath, .keptReport, .keepReport, .permitTest: nil
-        case .reportStatus: .status(await ownReport())
-        case .countContainers(let subnet): .count(UInt32(clamping: await countEndpoints(in: subnet)))
-        case .sendPacket(let target):
-            // Sent from the address of a container on this machine, whether or not one runs there.
-            gossip.ledger?.heldClaim.map {
-                .count(TestPacket.send(to: target, from: $0.subnet.testCaller) ? 1 : 0)
+    // MARK: Files for container runtimes
+
+    private func publish(_ lease: LeaseForRuntimes) {
+        var published: IPv4Block?
+        do {
+            // `write` compares with the file itself, so a deleted file is written again.
+            if try context.sharedSubnetFile.write(lease) {
+                log.warning(
+                    "flannel has written \(context.subnetFile.path); see `leasectl doctor`", id: "dataplane-note")
             }
-        case .callPort(let port, let isTCP, let target):
-            gossip.ledger?.heldClaim.map {
-                .count(TestPacket.call(port, isTCP: isTCP, of: target, from: $0.subnet.testCaller) ? 1 : 0)
-            }
+            published = lease.subnet
+            try context.cniFile?.write(lease)
+            feedReconciler(.leasePublished(published, problem: nil))
+        } catch {
+            feedReconciler(.leasePublished(published, problem: "\(error)"))
         }
     }
+
+    private func withdrawLease() {
+        var removed = context.subnetFile.withdraw() ? [context.configuration.subnetFile] : []
+        if let file = context.cniFile, file.withdraw() { removed.append(file.path) }
+        for path in removed {
+            log.notice("removed \(path): this node holds no subnet", id: "subnet-file-removed", ["path": path])
+        }
+        feedReconciler(.leasePublished(nil, problem: nil))
+    }
+
+    // MARK: The names' thread
+
+    private func restoreNames() {
+        context.names.start(
+            own: nodeID, log: log,
+            restore: { [weak self] lists, archived in
+                await self?.addNames(lists, then: .namesRestored(hasLists: !lists.isEmpty, archived: archived))
+            },
+            publish: { [weak self] in await self?.readOwnNames() },
+            readdress: { [weak self] in await self?.readNamedAddresses() })
+    }
+
+    /// One at a time: each signature takes a moment, and probes must be answered in between.
+    private nonisolated func addNames(_ lists: [SignedDocument], then input: Node.Input) async {
+        for list in lists { await feed(.gossip(.document(list))) }
+        await feed(input)
+    }
+
+    private func readOwnNames() { feed(.gossip(.publish(.names, context.names.ownList))) }
+
+    private func readNamedAddresses() { feed(.routing(.namedAddresses(context.names.namedAddresses))) }
 }
 
 /// Why a daemon has ended.
 enum DaemonEnd: Sendable {
-    case stopped
-    /// Another machine uses this identity: start again with a new one.
-    case newIdentity
+    case node(Node.End)
     /// The disk accepts writes again: start again with what the store holds.
     case storeRecovered(StoredState)
-    /// The daemon cannot continue. The message says why, and what to do.
-    case failed(StartFailure)
 }

@@ -39,25 +39,20 @@ package struct DatagramSealer: Sendable {
 
     private let openers: [Opener]
     /// The id of the door key. Nil in an open cluster.
-    private(set) var door: KeyID?
+    let door: KeyID?
 
     /// How many bytes sealing adds to the plaintext.
     package var overhead: Int {
         openers.isEmpty ? Self.headerLength : Self.headerLength + Self.nonceLength + Self.tagLength
     }
 
-    /// - Parameter ring: Nil for an insecure cluster.
-    package init(ring: KeyRing?) {
+    /// - Parameters:
+    ///   - ring: nil for an insecure cluster.
+    ///   - door: a managed cluster's door key. Frames use it, so that no relayed packet is lost while the other keys
+    ///     change.
+    package init(ring: KeyRing?, door: KeyID? = nil) {
+        self.door = door
         openers = (ring?.keys ?? []).map { Opener(hint: $0.hint, key: SymmetricKey(data: $0.bytes)) }
-    }
-
-    /// Creates the sealer of a managed cluster. Frames use the door key, so that no relayed packet is lost while the
-    /// other keys change.
-    /// - Parameter open: the ring that the cluster had while it was open. Its sealing key is the door key.
-    init(keys: [[UInt8]], open: KeyRingState) {
-        let retained = open.ring.keys.filter { $0.id == open.sealingID || open.isOutdated($0.id) }
-        self.init(ring: KeyRing(keys.compactMap { ClusterKey(bytes: $0) } + retained))
-        door = open.sealingID
     }
 
     /// Seals a plaintext. Returns an empty datagram, which no node accepts, if sealing fails: the library's interface

@@ -1,8 +1,6 @@
 internal import Addressing
 internal import Dataplane
 internal import LeaseLedger
-internal import LeaseStore
-internal import POSIX
 internal import Settings
 
 /// Decides what a machine's flags, kernel and address mean for its traffic in a cluster with given settings.
@@ -25,7 +23,7 @@ struct EncryptionPolicy: Sendable {
     /// - Parameter address: the underlay's. Nil if it does not matter.
     init(
         _ configuration: FeltdConfiguration, address: AnyIPAddress?, isNew: Bool, ties: ClusterTies? = nil,
-        hasWireGuard: Bool = WireGuardOptions.isSupported
+        hasWireGuard: Bool
     ) {
         self.configuration = configuration
         self.isNew = isNew
@@ -133,14 +131,5 @@ extension FeltdConfiguration {
         var settings = stored
         if request.isAutomatic { settings.isAutomatic = true }
         return settings
-    }
-
-    /// Why a machine on which feltd has never run may not create a cluster. Nil if it may, or if it joins one.
-    func objectionToFirstStart(at address: AnyIPAddress) -> StartFailure? {
-        guard joins.isEmpty, !discovers, !hasState, !StateDirectory(stateDirectory).has(.identity),
-            let settings = try? request.resolved()
-        else { return nil }
-        let policy = EncryptionPolicy(self, address: address, isNew: true)
-        return policy.objection(to: policy.createsEncryptedCluster ? settings.encrypted : settings, isCreating: true)
     }
 }

@@ -2,26 +2,25 @@ internal import Addressing
 internal import Dataplane
 internal import Keys
 internal import LeaseLedger
+internal import Netlink
 internal import Settings
 
 /// The settings' requirements for the machine's network.
 extension FeltdConfiguration {
-    var seeds: [HostPort] {
-        joins.flatMap { target -> [HostPort] in
-            switch target {
-            case .host(let host): [host]
-            case .token(let token):
-                token.seeds.compactMap { try? HostPort(parsing: $0.description) } + [token.name].compactMap(\.self)
-            }
-        }
-    }
-
     var underlayRequest: UnderlayRequest {
         UnderlayRequest(
             interfaces: interfaces, patterns: interfaceExpressions, canReach: canReach,
             publicIP: publicIP ?? boundAddress?.v6.map { .v6($0) },
             seeds: seeds.compactMap { try? AnyIPAddress(parsing: $0.host) },
             ownDevices: [device, instance.wireGuardDevice, instance.clientDevice].compactMap { $0 })
+    }
+
+    var choosesInterface: Bool {
+        !interfaces.isEmpty || !interfaceExpressions.isEmpty || canReach != nil || publicIP != nil
+    }
+
+    func listeningEndpoint(over underlay: Underlay) -> Endpoint {
+        Endpoint(address: listeningAddress(over: underlay, hasIPv6: IPFamily.inKernel.contains(.v6)), port: bindPort)
     }
 
     /// Throws if feltd cannot use this underlay.

@@ -74,11 +74,11 @@ package struct Launcher: Sendable {
             notifier.handOver()
             let end = await daemon.run()
             // The machine may have moved to another network in the meantime.
-            session.attachment = await daemon.addresses.attachment
+            session.attachment = await daemon.node.attachment
             switch end {
-            case .stopped: return
-            case .failed(let failure): throw failure
-            case .newIdentity: retirement = .cloned
+            case .node(.stopped): return
+            case .node(.failed(let failure)): throw failure
+            case .node(.newIdentity): retirement = .cloned
             case .storeRecovered(let state):
                 session.state = state
                 session.writeFailure = nil
@@ -147,9 +147,7 @@ package struct Launcher: Sendable {
 
     private func bind(over underlay: Underlay) throws(StartFailure) -> UDPSocket {
         do {
-            return try UDPSocket(
-                binding: Endpoint(address: configuration.listeningAddress(over: underlay), port: configuration.bindPort)
-            )
+            return try UDPSocket(binding: configuration.listeningEndpoint(over: underlay))
         } catch {
             throw StartFailure("\(error)", status: error.isPortTaken ? StartFailure.usage : 1)
         }

@@ -77,7 +77,8 @@ package struct Preflight: Sendable {
             objection = changesCluster ? nil : .otherCluster
         } else {
             let settings = configuration.applyingBackend(to: settings, isAlone: !ties.knowsOthers)
-            let policy = EncryptionPolicy(configuration, address: nil, isNew: false, ties: ties)
+            let policy = EncryptionPolicy(
+                configuration, address: nil, isNew: false, ties: ties, hasWireGuard: WireGuardOptions.isSupported)
             objection =
                 differences.isEmpty
                 ? configuration.objection(to: settings) ?? policy.objection(to: settings) : .contradiction(differences)
@@ -101,11 +102,22 @@ package struct Preflight: Sendable {
             throw error
         }
         try configuration.check(underlay, isNew: false)
-        let endpoint = Endpoint(address: configuration.listeningAddress(over: underlay), port: configuration.bindPort)
+        let endpoint = configuration.listeningEndpoint(over: underlay)
         do { _ = try UDPSocket(binding: endpoint) } catch {
             if error.code == EACCES { throw StartFailure("\(Setting.bind.flag): \(error)", settings: [.bind]) }
             // The running feltd holds its own port.
             guard error.isPortTaken, endpoint.port == port else { throw error }
         }
+    }
+}
+
+extension FeltdConfiguration {
+    /// Why a machine on which feltd has never run may not create a cluster. Nil if it may, or if it joins one.
+    func objectionToFirstStart(at address: AnyIPAddress) -> StartFailure? {
+        guard joins.isEmpty, !discovers, !hasState, !StateDirectory(stateDirectory).has(.identity),
+            let settings = try? request.resolved()
+        else { return nil }
+        let policy = EncryptionPolicy(self, address: address, isNew: true, hasWireGuard: WireGuardOptions.isSupported)
+        return policy.objection(to: policy.createsEncryptedCluster ? settings.encrypted : settings, isCreating: true)
     }
 }

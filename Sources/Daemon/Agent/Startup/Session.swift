@@ -8,6 +8,7 @@ internal import Keys
 internal import LeaseLedger
 internal import LeaseStore
 internal import Logging
+internal import Netlink
 internal import POSIX
 internal import Routing
 internal import Settings
@@ -39,28 +40,17 @@ extension Launcher {
     ) async throws(StartFailure) -> Daemon {
         let earlier = session.state.own.flatMap { $0.hasNoOwner ? nil : $0.nodeID }
         let identity = try loadIdentity(&session, retiring: retirement)
-        let keyRing = try await prepareKeys(&session)
-        let clusterID = keyRing?.clusterID ?? ClusterKey.insecureClusterID
-        let keySealing = KeyRingSealing(identity: identity)
-        let fingerprint = MachineFingerprint.read()
-        let ties = ClusterTies(session.state, keys: keyRing)
-        let settings = try startSettings(session, ties)
-        let encryption = await encryptionPolicy(session, settings, ties)
-        if settings.agreed, let objection = encryption.objection(to: settings.settings) { throw objection }
+        var start = try await readStart(&session, previousOwner: earlier)
+        let offer = try start.settingsOffer()
+        let encryption = await encryptionPolicy(session, offer, start.ties)
+        if offer.agreed, let objection = encryption.objection(to: offer.settings) { throw objection }
         // If the machine had another identity before (a clone's, perhaps), the device may have another machine's
         // address.
         let isAnother = retirement != nil || (earlier != nil && earlier != identity.nodeID)
-        let vtepMAC = await vtepAddress(session, settings.settings, mayKeepDevice: !isAnother)
-        var own = session.state.own ?? OwnState(nodeID: identity.nodeID)
-        own.nodeID = identity.nodeID
-        own.vtepMAC = vtepMAC
-        let published = max(own.sequenceReserved, own.incarnationReserved, own.record?.version.sequence ?? 0)
-        let reserved = published + 1 << 16
-        own.sequenceReserved = reserved
-        own.incarnationReserved = reserved
+        let vtepMAC = await vtepAddress(session, offer.settings, mayKeepDevice: !isAnother)
+        let own = start.ownState(of: identity.nodeID, vtepMAC: vtepMAC)
         if session.writeFailure == nil {
             do {
-                // Reserve numbers durably before using them: no number below the reservation is ever used twice.
                 try await session.store.commitOwn(own)
                 try await session.store.writePeers(session.disownedRecords)
             } catch {
@@ -68,45 +58,41 @@ extension Launcher {
             }
         }
         session.state.own = own
+        start.writeProblem = session.writeFailure.map { "\($0)" }
+        let signer = identity.signer(clusterID: start.clusterID)
+        let sealing = start.keyRing == nil ? nil : KeyRingSealing(identity: identity)
+        let cryptography = sealing.map { NodeCryptography($0, clusterID: start.clusterID) }
+        let hasIPv6 = IPFamily.inKernel.contains(.v6)
+        let firstRecord = start.firstRecord(
+            of: signer.identity, on: session.attachment, hasIPv6: hasIPv6, settings: offer.settings, vtepMAC: vtepMAC,
+            fingerprint: MachineFingerprint.read(), software: Self.release, cryptography: cryptography)
+        var setup = NodeSetup(
+            warningOfKeyFile(session, in: start.clusterID), encryption: encryption, clusterID: start.clusterID,
+            firstRecord: firstRecord, vtepMAC: vtepMAC)
+        setup.cryptography = cryptography
+        setup.wireGuard = await wireGuard(of: identity, session, offer.settings)
+        setup.clientGateway = clientGateway(of: identity)
+        setup.storePath = session.store.path
+        setup.hasNewIdentity = isAnother
+        setup.hasKernelIPv6 = hasIPv6
+        let services = ServiceManager()
+        setup.isService = services.isPresent
         let hooks = configuration.hooks.map { HookRunner(directory: HookDirectory(path: $0), log: log) }
-        let hidesPort = configuration.sharesPort && FirewallCommand.isAvailable
-        let hiddenPort = hidesPort ? await session.worker.hiddenWireGuardPort(configuration, settings.settings) : nil
-        let pathsFile = PathsFile(besideDatabase: session.store.path)
         let context = DaemonContext(
-            configuration: warningOfKeyFile(session, in: clusterID), encryption: encryption, log: log,
-            clusterID: clusterID, keyRing: keyRing, keyFileKeys: session.keyFile?.keys, keySealing: keySealing,
-            seeds: seeds, vtepMAC: vtepMAC, wireGuardKey: WireGuardKey(identity: identity),
-            clientKey: WireGuardKey(forClientsOf: identity),
-            wireGuardPort: hiddenPort ?? configuration.wireGuardPort,
-            sharesPort: hiddenPort != nil && TrafficRules.mayRewritePackets, hasNewIdentity: isAnother,
-            firstRecord: firstRecord(
-                identity, own, session, settings.settings, vtepMAC, fingerprint, sequence: published,
-                security: keyRing.flatMap { keyRing in
-                    keySealing.map { $0.shown(holding: KeyRingState(keys: keyRing.access?.keys) ?? keyRing.state) }
-                }),
-            storePath: session.store.path, store: session.store, dataplane: session.worker,
-            firewall: session.firewall, flannelLeases: session.state.flannelLeases,
+            setup: setup, log: log, store: session.store, dataplane: session.worker, firewall: session.firewall,
             transport: Transport(
-                socket: socket, loop: loop, sealer: DatagramSealer(ring: keyRing?.state.ring), log: log),
-            services: ServiceManager(), names: NameWorker(configuration),
+                socket: socket, loop: loop, sealer: DatagramSealer(ring: start.keyRing?.state.ring), log: log),
+            services: services, names: NameWorker(configuration),
+            inspector: MachineInspector(setup, keysAtStart: session.keyFile?.keys),
             publish: { event in
                 control.publish(event)
                 hooks?.handle(event)
-            },
-            storedRevocations: Set(
-                session.state.revocations.filter { StoredRevocation.decode($0.encoded) != nil }.map(\.revocation)),
-            storedAbsences: Set(session.state.peers.filter { $0.lastHeard != nil }.map(\.record.nodeID)),
-            storedPaths: StoredPaths(
-                endpoints: pathsFile.read(), neighbours: pathsFile.readNeighbours(),
-                movedPorts: pathsFile.readMovedPorts()),
-            unverified: isKnown(session.state, clusterID)
-                ? Dictionary(
-                    session.state.peers.map { ($0.record.nodeID, $0.record.version) }, uniquingKeysWith: { $1 }) : [:])
-        // A joining node learns the cluster's settings later (`Daemon.settled`).
-        if settings.agreed || seeds.isEmpty && !configuration.discovers {
-            let isEncrypted = !settings.agreed && !session.hasLostDatabase && encryption.createsEncryptedCluster
+            })
+        // A joining node learns the cluster's settings later (`Node.Effect.checkConflicts`).
+        if offer.agreed || seeds.isEmpty && !configuration.discovers {
+            let isEncrypted = !offer.agreed && !session.hasLostDatabase && encryption.createsEncryptedCluster
             let conflict = await context.conflict(
-                of: isEncrypted ? settings.settings.encrypted : settings.settings, isMember: settings.agreed,
+                of: isEncrypted ? offer.settings.encrypted : offer.settings, isMember: offer.agreed,
                 underlay: session.attachment.underlay)
             if let conflict {
                 throw conflict
@@ -117,14 +103,47 @@ extension Launcher {
         await session.store.save(options)
         let guests = await session.store.readGuests()
         if let problem = guests.problem { log.error(problem, id: "guests-unreadable") }
-        let gossip = makeGossip(context, session, identity, settings, reserved: reserved, earlier: earlier)
-        let daemon = Daemon(
-            context: context, gossip: gossip, own: own, attachment: session.attachment, guests: guests,
-            writeFailure: session.writeFailure)
-        if keyRing?.access != nil { await daemon.useRosterKeys() }
+        let node = Node(
+            setup, from: start, offer: offer, signer: signer, attachment: session.attachment,
+            inheriting: context.inheritance(over: session.attachment.underlay, from: start, guests: guests),
+            seed: .random(in: .min ... .max), at: BootClock().now)
+        let daemon = Daemon(node, context: context)
         control.serve(daemon)
         daemon.startThreads(requester: await session.worker.requester)
         return daemon
+    }
+
+    /// Adds the keys and a managed cluster's other files to what the store holds.
+    private func readStart(_ session: inout Session, previousOwner: NodeID?) async throws(StartFailure) -> NodeStart {
+        let keyRing = try await prepareKeys(&session)
+        var start = NodeStart(configuration, state: session.state, keyRing: keyRing)
+        start.disownedRecords = session.disownedRecords
+        start.hasLostDatabase = session.hasLostDatabase
+        start.previousOwner = previousOwner
+        guard start.isManaged else { return start }
+        start.backupRoster = (try? KeysFile.backupRoster(in: configuration.stateDirectory).read()) ?? []
+        start.previousIdentities = IdentityFile(stateDirectory: configuration.stateDirectory).cloned.compactMap {
+            NodeIdentity(privateKeyBytes: $0.privateKey)?.forLedger(clusterID: start.clusterID)
+        }
+        return start
+    }
+
+    private func wireGuard(of identity: NodeIdentity, _ session: Session, _ settings: NetworkSettings) async
+        -> NodeSetup.WireGuard?
+    {
+        guard let key = WireGuardKey(identity: identity) else { return nil }
+        let hidesPort = configuration.sharesPort && FirewallCommand.isAvailable
+        let hiddenPort = hidesPort ? await session.worker.hiddenWireGuardPort(configuration, settings) : nil
+        return NodeSetup.WireGuard(
+            privateKey: key.privateKey, publicKey: key.publicKey, port: hiddenPort ?? configuration.wireGuardPort,
+            sharesPort: hiddenPort != nil && TrafficRules.mayRewritePackets)
+    }
+
+    private func clientGateway(of identity: NodeIdentity) -> ClientGateway {
+        let key = WireGuardKey(forClientsOf: identity)
+        return ClientGateway(
+            instance: configuration.instance, port: configuration.clientPort, privateKey: key?.privateKey ?? [],
+            publicKey: key?.publicKey ?? [])
     }
 
     /// The configuration, with a warning if the key file is unreadable or would put new machines into another cluster.
@@ -142,32 +161,12 @@ extension Launcher {
         return warned
     }
 
-    /// The agreed settings from the store. If there are none, those that the operator asks for.
-    private func startSettings(_ session: Session, _ ties: ClusterTies) throws(StartFailure) -> SettingsOffer {
-        let request = configuration.request
-        func offer(_ settings: NetworkSettings, agreed: Bool) -> SettingsOffer {
-            SettingsOffer(
-                settings: settings, agreed: agreed, named: request.named, namesBackend: configuration.namesBackend)
-        }
-        if session.state.settingsAgreed, let settings = session.state.settings {
-            let differences = request.differences(from: settings)
-            guard differences.isEmpty else { throw StartFailure.contradiction(differences) }
-            let isAlone = !ties.knowsOthers && !session.hasLostDatabase
-            return offer(configuration.applyingBackend(to: settings, isAlone: isAlone), agreed: true)
-        }
-        do {
-            return offer(try request.resolved(), agreed: false)
-        } catch {
-            throw StartFailure("\(error)", status: StartFailure.usage)
-        }
-    }
-
     private func encryptionPolicy(_ session: Session, _ offer: SettingsOffer, _ ties: ClusterTies) async
         -> EncryptionPolicy
     {
         let policy = EncryptionPolicy(
             configuration, address: session.attachment.underlay.address,
-            isNew: !offer.agreed && !session.hasLostDatabase, ties: ties)
+            isNew: !offer.agreed && !session.hasLostDatabase, ties: ties, hasWireGuard: WireGuardOptions.isSupported)
         // A machine that has no peer yet may still end up in a VXLAN cluster.
         guard offer.settings.isPlainVXLAN || !ties.knowsOthers else { return policy }
         let device = configuration.device ?? offer.settings.deviceName
@@ -195,138 +194,16 @@ extension Launcher {
         }
         return MACAddress(locallyAdministered: UInt64.random(in: .min ... .max))
     }
-
-    private func firstRecord(
-        _ identity: NodeIdentity, _ own: OwnState, _ session: Session, _ settings: NetworkSettings,
-        _ vtepMAC: MACAddress, _ fingerprint: UInt64, sequence: UInt64, security: NodeSecurity?
-    ) -> NodeRecord {
-        let previous = own.record?.record
-        // A site boots without its uplink, so the name is resolved later.
-        let isNamed = configuration.publicName != nil && previous?.publicName == configuration.publicName
-        let publicAddress = configuration.publicIP ?? (isNamed ? previous?.publicIP : nil)
-        let publicIP = publicAddress ?? session.attachment.underlay.address
-        var record = NodeRecord(
-            nodeID: identity.nodeID, publicKey: identity.publicKey,
-            version: RecordVersion(sequence: sequence, runNonce: 0), name: configuration.name,
-            role: own.record?.record.role ?? .member, fingerprint: fingerprint,
-            endpoint: Endpoint(address: publicIP, port: configuration.bindPort), publicIP: publicIP,
-            backend: settings.tunnels(vtepMAC: vtepMAC).first ?? .alloc,
-            software: String(Self.release.prefix(NodeRecord.maxSoftwareLength)), claim: own.claim,
-            pin: own.record?.record.pin, security: security)
-        let addresses = OwnAddresses(
-            session.attachment, configuration, publicAddress: publicAddress, overlay: settings.pool.network)
-        record.endpoints = addresses.endpoints
-        record.link = addresses.link
-        if configuration.wantsIPv6 {
-            record.hasIPv6 = true
-            record.linkLocal = session.attachment.linkLocal
-        }
-        record.relaysPackets = configuration.relays && !configuration.isMetered
-        record.instance = configuration.instance
-        record.isMetered = configuration.isMetered
-        record.contact = configuration.isMetered ? previous?.contact : nil
-        record.publicName = configuration.publicName
-        record.guestMark = previous?.guestMark ?? 0
-        record.isBehindNAT = previous?.isBehindNAT == true && previous?.publicIP == publicIP
-        return record
-    }
-
-    private func makeGossip(
-        _ context: DaemonContext, _ session: Session, _ identity: NodeIdentity, _ offer: SettingsOffer,
-        reserved: UInt64, earlier: NodeID?
-    ) -> Gossip {
-        let state = session.state
-        let (clusterID, request) = (context.clusterID, configuration.request)
-        let ledgerIdentity = identity.forLedger(clusterID: clusterID)
-        var gossipConfiguration = GossipConfiguration(
-            identity: ledgerIdentity, own: context.firstRecord, reserved: reserved, hint: state.own?.hint,
-            pinned: configuration.pinnedSubnet, offer: offer, contradicts: { !request.differences(from: $0).isEmpty },
-            verifyRecord: { NodeIdentity.verify($0, clusterID: clusterID) },
-            verifyRevocation: { NodeIdentity.verify($0, clusterID: clusterID) },
-            tunnels: { context.tunnels($0) },
-            hasSeeds: !context.seeds.isEmpty || configuration.discovers || session.hasLostDatabase,
-            joinTimeout: joinTimeout(session), randomSeed: UInt64.random(in: .min ... .max))
-        gossipConfiguration.verify = { signature, bytes, publicKey in
-            NodeIdentity.verify(signature, of: bytes, by: publicKey, clusterID: clusterID)
-        }
-        gossipConfiguration.objection = { context.encryption.objection(to: $0, isCreating: $1)?.description }
-        gossipConfiguration.canEncrypt = context.encryption.hasWireGuard
-        gossipConfiguration.hasHadPeer = offer.agreed && session.hasLostDatabase || !state.flannelLeases.isEmpty
-        gossipConfiguration.storedPaths = context.storedPaths.endpoints
-        gossipConfiguration.movedPorts = context.storedPaths.movedPorts
-        let previous = previousSelf(session, context, earlier: earlier)
-        if let file = context.keyRing, let crypto = context.cryptography {
-            var stored = file.access
-            stored?.backupRoster = (try? KeysFile.backupRoster(in: configuration.stateDirectory).read()) ?? []
-            gossipConfiguration.access = AccessTracker(
-                identity: ledgerIdentity, name: configuration.name, crypto: crypto, stored: stored,
-                invited: token?.invitation?.seed.map { crypto.voucher(for: identity.nodeID, invitationSeed: $0) },
-                previous: previous?.identity)
-            gossipConfiguration.access?.hasNames = configuration.hasNames
-        }
-        // While it waits for approval, the machine goes on with its previous subnet, and its containers with their addresses.
-        let isWaiting = gossipConfiguration.access.map { $0.isOutside && !$0.hasNewInvitation } == true
-        let predecessor = isWaiting ? previous?.record : nil
-        if let subnet = predecessor?.claim?.subnet { gossipConfiguration.hint = subnet }
-        gossipConfiguration.founding =
-            token != nil || context.keyRing?.access != nil ? .never : session.hasLostDatabase ? .afterTimeout : .freely
-        if token != nil, !offer.agreed, var defaults = try? NetworkSettingsRequest().resolved() {
-            defaults.isAutomatic = request.isAutomatic
-            // No node of any release prefers this offer to its own.
-            gossipConfiguration.offer = SettingsOffer(settings: defaults, agreed: false, named: 0)
-        }
-        gossipConfiguration.tokenSeeds = token?.seeds ?? []
-        gossipConfiguration.isObserver = configuration.isObserver
-        gossipConfiguration.reclaimAfter = configuration.reclaimAfter
-        gossipConfiguration.time = max(
-            state.own?.clusterTime ?? .zero, state.peers.compactMap(\.lastHeard).max() ?? .zero)
-        gossipConfiguration.heldOutside = Set(state.flannelLeases.map(\.subnet))
-        let isKnown = isKnown(state, clusterID)
-        let members =
-            (state.peers.filter { isKnown || NodeIdentity.verify($0.record, clusterID: clusterID) }
-            + session.disownedRecords.filter { NodeIdentity.verify($0.record, clusterID: clusterID) })
-            .filter { $0.record.nodeID != predecessor?.nodeID }
-            .map { StoredMember(record: $0.record, incarnation: $0.incarnation, lastHeard: $0.lastHeard) }
-        let revocations = state.revocations.compactMap { StoredRevocation.decode($0.encoded) }
-        return Gossip(configuration: gossipConfiguration, restored: members, revocations: revocations)
-    }
-
-    /// The machine that this disk has belonged to, if the stored roster does not list its present identity.
-    /// - Parameter earlier: the owner of the database at this start. Later starts go by the previous identity's file, or
-    ///   else by the name.
-    private func previousSelf(
-        _ session: Session, _ context: DaemonContext, earlier: NodeID?
-    ) -> (identity: PreviousSelf, record: SignedRecord)? {
-        guard let access = context.keyRing?.access, case let roster = access.unverifiedRoster,
-            roster?.machines[context.firstRecord.nodeID] == nil
-        else { return nil }
-        let kept = IdentityFile(stateDirectory: configuration.stateDirectory).cloned.compactMap {
-            NodeIdentity(privateKeyBytes: $0.privateKey)
-        }
-        // A disk that was moved twice also has an identity that was never a member.
-        let records = (session.disownedRecords + session.state.peers).map(\.record).filter {
-            roster == nil || roster?.machines[$0.nodeID] != nil
-        }
-        let byID = ([earlier] + kept.map(\.nodeID)).compactMap { node in records.first { $0.nodeID == node } }.first
-        guard let record = byID ?? records.first(where: { $0.record.name == configuration.name }) else { return nil }
-        let identity = kept.first { $0.nodeID == record.nodeID }?.forLedger(clusterID: context.clusterID)
-        return (PreviousSelf(nodeID: record.nodeID, identity: identity), record)
-    }
-
-    /// Whether the stored state is this cluster's. If so, its records were verified before they were stored. Whether
-    /// the disk has changed them since is checked after the start (`Daemon.verifyRestored`).
-    private func isKnown(_ state: StoredState, _ clusterID: UInt64) -> Bool {
-        state.clusterID == clusterID && state.settingsAgreed
-    }
-
-    /// A node that lost its database knows no peer to ask. Its previous peers probe it every few seconds and know what it
-    /// held, so it waits longer for them.
-    private func joinTimeout(_ session: Session) -> Duration {
-        session.hasLostDatabase ? max(configuration.joinTimeout, .seconds(8)) : configuration.joinTimeout
-    }
 }
 
 extension NodeIdentity {
+    fileprivate func signer(clusterID: UInt64) -> Signer {
+        Signer(
+            identity: forLedger(clusterID: clusterID), verifyRecord: { Self.verify($0, clusterID: clusterID) },
+            verifyRevocation: { Self.verify($0, clusterID: clusterID) },
+            verify: { Self.verify($0, of: $1, by: $2, clusterID: clusterID) })
+    }
+
     fileprivate func forLedger(clusterID: UInt64) -> LeaseLedger.Identity {
         LeaseLedger.Identity(
             clusterID: clusterID, nodeID: nodeID, publicKey: publicKey, runNonce: UInt64.random(in: 1 ... .max),

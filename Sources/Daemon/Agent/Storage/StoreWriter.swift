@@ -2,6 +2,7 @@ internal import Addressing
 internal import ControlAPI
 internal import Dataplane
 internal import Formats
+internal import Keys
 internal import LeaseLedger
 internal import LeaseStore
 internal import Logging
@@ -59,6 +60,23 @@ actor StoreWriter {
 
     // MARK: Writing
 
+    /// Returns once the content is durable.
+    /// - Returns: whether it has also written what earlier calls had failed to write.
+    func write(_ content: Node.Write.Content, of clusterID: UInt64) throws -> Bool {
+        switch content {
+        case .own(let own): try commitOwn(own)
+        case .batch(let batch, let rows, let gone): return try write(batch, rows: rows, removing: gone)
+        case .settings(let settings): try saveSettings(clusterID: clusterID, settings)
+        case .flannelLeases(let leases): try saveFlannelLeases(leases)
+        case .keys(let file): try saveKeyRing(file.encoded, in: stateDirectory)
+        case .roster(let file):
+            try KeysFile.write(file.encoded, backupRoster: file.access?.backupRoster ?? [], in: stateDirectory)
+        case .paths(let paths): save(paths)
+        case .devices(let memories): save(memories)
+        }
+        return false
+    }
+
     func commitOwn(_ own: OwnState) throws {
         contents.own = own
         try write { try $0.commitOwn(own) }
@@ -77,10 +95,6 @@ actor StoreWriter {
     /// Saves the key ring beside the database, readable only by its owner.
     func saveKeyRing(_ bytes: [UInt8], in stateDirectory: String) throws {
         try KeysFile.write(bytes, in: stateDirectory)
-    }
-
-    func saveKeyRing(_ bytes: [UInt8], backupRoster: [UInt8], in stateDirectory: String) throws {
-        try KeysFile.write(bytes, backupRoster: backupRoster, in: stateDirectory)
     }
 
     /// Saves the data plane's options. If the disk refuses them, commands infer them from the kernel.

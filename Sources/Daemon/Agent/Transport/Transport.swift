@@ -271,14 +271,3 @@ final class Transport: Sendable {
 
     func stop() { loop.attach(nil) }
 }
-
-/// An opened datagram, and the key that sealed it.
-struct OpenedDatagram: Hashable, Sendable {
-    var bytes: [UInt8]
-    var source: Endpoint
-    /// Meaningless in an insecure cluster.
-    var key: KeyID
-    /// The address of this machine at which it arrived, and the interface.
-    var destination: AnyIPAddress?
-    var interfaceIndex: Int32?
-}

@@ -94,7 +94,7 @@ let package = Package(
             dependencies: ["POSIX", "Addressing", "LeaseLedger", "Formats", "LeaseStore", "Netlink", "Dataplane"],
             path: "Sources/Machine/StateFiles"),
 
-        // Daemon: the pure choice of paths, the event loop that connects all parts, and its socket for clients.
+        // Daemon: the pure node that connects all parts, the event loop around it, and its socket for clients.
         .target(name: "Problems", dependencies: ["Addressing", "Formats"], path: "Sources/Daemon/Problems"),
         .target(
             name: "ControlAPI", dependencies: ["POSIX", "CRelease", "Addressing", "Formats", "Problems"],
@@ -127,17 +127,24 @@ let package = Package(
                 logging,
             ], path: "Sources/Daemon/Settings"),
         .target(
+            name: "Node",
+            dependencies: [
+                "Addressing", "LeaseLedger", "Access", "Paths", "Gossip", "Names", "DataPath", "Formats", "LeaseStore",
+                "Netlink", "Dataplane", "StateFiles", "Problems", "ControlAPI", "Health", "Inspection", "Routing",
+                "Keys", "Settings", crypto, logging,
+            ], path: "Sources/Daemon/Node"),
+        .target(
             name: "Agent",
             dependencies: [
                 "CLinux", "POSIX", "Addressing", "LeaseLedger", "Access", "Paths", "Gossip", "Names", "DataPath",
                 "Formats", "LeaseStore", "Netlink", "Dataplane", "StateFiles", "Problems", "ControlAPI", "Health",
-                "Inspection", "Routing", "Keys", "Settings", crypto, logging,
+                "Inspection", "Routing", "Keys", "Settings", "Node", crypto, logging,
             ], path: "Sources/Daemon/Agent"),
         .executableTarget(
             name: "feltd",
             dependencies: [
                 "CLinux", "POSIX", "Addressing", "Formats", "LeaseStore", "StateFiles", "Problems", "ControlAPI",
-                "Health", "Inspection", "Keys", "Settings", "Agent", argumentParser, logging,
+                "Health", "Inspection", "Keys", "Settings", "Node", "Agent", argumentParser, logging,
             ],
             path: "Sources/Daemon/feltd"),
 
@@ -260,7 +267,7 @@ let package = Package(
             dependencies: [
                 "Agent", "Routing", "Gossip", "Access", "Paths", "LeaseLedger", "LeaseStore", "Dataplane", "Addressing",
                 "ControlAPI", "POSIX", "Simulation", "NetworkTestSupport", "Names", "DataPath", "Formats", "Problems",
-                "Inspection", "StateFiles", "Keys", "Settings", "feltd", crypto, logging,
+                "Inspection", "StateFiles", "Keys", "Settings", "Node", "feltd", crypto, logging,
             ]),
         .testTarget(
             name: "DiagnosisTests",
@@ -293,7 +300,7 @@ let package = Package(
 
 let fuzzed: [Target.Dependency] = [
     "Agent", "Addressing", "ControlAPI", "Documents", "Gossip", "Access", "Paths", "Names", "LeaseLedger", "LeaseStore",
-    "Netlink", "CSQLite", "Routing", "Formats", "Keys", "Settings", "NameService",
+    "Netlink", "CSQLite", "Routing", "Formats", "Keys", "Settings", "NameService", "Node",
 ]
 
 // libFuzzer's driver is linked, and the code instrumented, only for `make fuzz`. Without the address sanitizer it

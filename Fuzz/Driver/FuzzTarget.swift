@@ -7,6 +7,7 @@ internal import Gossip
 internal import Keys
 internal import LeaseLedger
 internal import Netlink
+internal import Node
 internal import Settings
 
 /// The fuzz targets. A target traps if a property does not hold, or if the code under test traps.

@@ -5,6 +5,7 @@ internal import Formats
 internal import FoundationEssentials
 internal import Glibc
 internal import Logging
+internal import Node
 internal import POSIX
 internal import Settings
 

@@ -8,6 +8,7 @@ import Testing
 
 @testable import Agent
 @testable import Dataplane
+@testable import Node
 @testable import Settings
 
 @Suite struct AddressTrackerTests {

@@ -2,6 +2,7 @@ import LeaseLedger
 import Testing
 
 @testable import Agent
+@testable import Node
 
 @Suite struct DiscoveryTests {
     private struct Bench {

@@ -5,6 +5,7 @@ import Names
 import Testing
 
 @testable import Agent
+@testable import Node
 
 @Suite struct AcceptedNameTests {
     private let cluster: OperatedCluster

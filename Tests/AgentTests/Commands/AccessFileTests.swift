@@ -7,6 +7,7 @@ import Testing
 
 @testable import Agent
 @testable import Keys
+@testable import Node
 
 extension OperatedCluster {
     @discardableResult func apply(_ text: String, force: Bool = false, on admin: Int = 0) throws -> AccessResult {

@@ -3,6 +3,7 @@ import LeaseLedger
 import Testing
 
 @testable import Agent
+@testable import Node
 
 @Suite struct AccessOperationsTests {
     private let cluster: OperatedCluster

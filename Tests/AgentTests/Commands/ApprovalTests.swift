@@ -6,6 +6,7 @@ import Simulation
 import Testing
 
 @testable import Agent
+@testable import Node
 
 /// The invitation for images.
 @Suite struct ApprovalTests {

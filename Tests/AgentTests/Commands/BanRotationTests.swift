@@ -6,6 +6,7 @@ import Testing
 
 @testable import Agent
 @testable import Keys
+@testable import Node
 
 /// How `node ban` replaces the key of an open cluster.
 @Suite struct BanRotationTests {

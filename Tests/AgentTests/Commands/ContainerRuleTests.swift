@@ -9,6 +9,7 @@ import TestSeed
 import Testing
 
 @testable import Agent
+@testable import Node
 
 @Suite struct ContainerRuleTests {
     private let cluster: OperatedCluster

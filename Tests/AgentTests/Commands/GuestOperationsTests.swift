@@ -7,6 +7,7 @@ import Simulation
 import Testing
 
 @testable import Agent
+@testable import Node
 
 @Suite struct GuestOperationsTests {
     private let cluster: OperatedCluster

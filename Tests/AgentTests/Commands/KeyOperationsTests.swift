@@ -4,6 +4,7 @@ import Testing
 
 @testable import Agent
 @testable import Keys
+@testable import Node
 
 @Suite struct KeyOperationsTests {
     private let first = ClusterKey()

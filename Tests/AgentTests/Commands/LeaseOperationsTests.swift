@@ -5,6 +5,7 @@ import Simulation
 import Testing
 
 @testable import Agent
+@testable import Node
 
 @Suite struct LeaseOperationsTests {
     private let cluster: OperatedCluster

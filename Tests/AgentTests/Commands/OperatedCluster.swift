@@ -12,6 +12,7 @@ import Testing
 
 @testable import Agent
 @testable import Keys
+@testable import Node
 @testable import Settings
 
 /// A simulated cluster on which operators' commands run, as they do on a daemon. Machines are known by their indexes.

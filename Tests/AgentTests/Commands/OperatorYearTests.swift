@@ -8,6 +8,7 @@ import TestSeed
 import Testing
 
 @testable import Agent
+@testable import Node
 
 @Suite struct OperatorYearTests {
     @Test(arguments: 0..<8 as Range<UInt64>)

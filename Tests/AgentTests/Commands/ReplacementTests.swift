@@ -8,6 +8,7 @@ import Testing
 
 @testable import Agent
 @testable import Keys
+@testable import Node
 
 extension OperatedCluster {
     /// hq is the admin. The shops are in the group `shops`, which reaches hq's ports 22 and 5432.

@@ -4,6 +4,7 @@ import LeaseLedger
 import Testing
 
 @testable import Agent
+@testable import Node
 @testable import Settings
 
 @Suite struct EncryptionPolicyTests {

@@ -5,6 +5,7 @@ import Testing
 
 @testable import Agent
 @testable import Keys
+@testable import Node
 @testable import Settings
 @testable import feltd
 

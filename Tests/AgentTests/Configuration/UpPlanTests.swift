@@ -4,6 +4,7 @@ import Problems
 import Testing
 
 @testable import Agent
+@testable import Node
 @testable import Settings
 @testable import feltd
 

@@ -6,6 +6,7 @@ import Simulation
 import Testing
 
 @testable import Agent
+@testable import Node
 
 @Suite struct NamePlannerTests {
     /// The planner of the office, whose peer is the shop.

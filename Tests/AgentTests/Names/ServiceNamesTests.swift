@@ -6,6 +6,7 @@ import StateFiles
 import Testing
 
 @testable import Agent
+@testable import Node
 
 /// Names that a Compose service shares with other containers, as feltd reads them from names.d.
 @Suite struct ServiceNamesTests {

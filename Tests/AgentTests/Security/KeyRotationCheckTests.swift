@@ -3,6 +3,7 @@ import Testing
 
 @testable import Agent
 @testable import Keys
+@testable import Node
 
 @Suite struct KeyRotationCheckTests {
     /// n1 seals with the new key. n2 has it, n3 does not.

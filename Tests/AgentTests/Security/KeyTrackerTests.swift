@@ -4,6 +4,7 @@ import Testing
 
 @testable import Agent
 @testable import Keys
+@testable import Node
 
 /// How key rings spread, on virtual time and without a network or a disk.
 @Suite struct KeyTrackerTests {

@@ -5,6 +5,7 @@ import LeaseStore
 import Testing
 
 @testable import Agent
+@testable import Node
 
 /// What is written to the store, and when, tested without a disk.
 @Suite struct StoreSchedulerTests {

@@ -5,6 +5,7 @@ import POSIX
 import Testing
 
 @testable import Agent
+@testable import Node
 
 @Suite(.serialized) struct SubnetFileTests {
     let scratch: Scratch

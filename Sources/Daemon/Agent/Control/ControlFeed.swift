@@ -8,6 +8,7 @@ internal import Keys
 internal import LeaseLedger
 internal import Logging
 internal import Netlink
+internal import Node
 internal import Problems
 internal import Routing
 internal import Settings

@@ -3,6 +3,7 @@ internal import Formats
 internal import Health
 internal import Inspection
 internal import Keys
+internal import Node
 internal import Settings
 
 /// Reads what the status needs from the kernel and from files. Each part may block, so each has its own thread: a

@@ -3,6 +3,7 @@ internal import Dataplane
 internal import Inspection
 internal import LeaseLedger
 internal import Netlink
+internal import Node
 internal import Routing
 internal import Settings
 

@@ -1,5 +1,6 @@
 internal import Addressing
 internal import Glibc
+internal import Node
 internal import Settings
 
 /// subnet.env on a machine where a flannel may be installed later. Both programs write the same path.

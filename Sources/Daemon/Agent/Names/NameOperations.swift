@@ -4,6 +4,7 @@ internal import Gossip
 internal import Inspection
 internal import LeaseLedger
 internal import Names
+internal import Node
 internal import Routing
 
 /// Answers clients' requests about names.

@@ -6,6 +6,7 @@ internal import Gossip
 internal import Inspection
 internal import LeaseLedger
 internal import Names
+internal import Node
 internal import POSIX
 internal import StateFiles
 

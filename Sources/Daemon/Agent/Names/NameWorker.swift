@@ -6,6 +6,7 @@ internal import Gossip
 internal import LeaseLedger
 internal import Logging
 internal import Names
+internal import Node
 internal import POSIX
 internal import Settings
 internal import StateFiles

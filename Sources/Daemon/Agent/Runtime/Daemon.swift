@@ -10,6 +10,7 @@ internal import LeaseLedger
 internal import LeaseStore
 internal import Logging
 internal import Netlink
+internal import Node
 internal import POSIX
 internal import Routing
 internal import Settings
@@ -377,12 +378,13 @@ actor Daemon {
     private func placeProbeSocket(at wanted: Endpoint?, _ checksAddress: Bool) {
         let isInPlace = probeSocket?.endpoint == wanted
         guard !isInPlace || checksAddress else { return }
-        let isUsable = wanted?.address.v4.map { wanted?.address.isUnspecified == true || !PathEnd.lacksAddress($0) }
-        guard !isInPlace || isUsable == false else { return }
+        let address = wanted.flatMap { $0.address.isUnspecified ? nil : $0.address.v4 }
+        let lacksAddress = address.map { PathEnd.lacksAddress($0) } ?? false
+        guard !isInPlace || lacksAddress else { return }
         // The previous socket has to be closed first, because it may have the port.
         probeSocket = nil
         context.transport.loop.watch(nil)
-        guard let wanted, isUsable != false, let socket = ProbeSocket(binding: wanted, beside: context.transport.socket)
+        guard let wanted, !lacksAddress, let socket = ProbeSocket(binding: wanted, beside: context.transport.socket)
         else { return }
         probeSocket = socket
         let read: @Sendable () -> Void = { [weak self] in self?.assumeIsolated { $0.receiveProbe() } }

@@ -5,6 +5,7 @@ internal import Keys
 internal import LeaseLedger
 internal import LeaseStore
 internal import Logging
+internal import Node
 internal import Routing
 internal import Settings
 internal import StateFiles

@@ -3,6 +3,7 @@ internal import Dataplane
 internal import Keys
 internal import LeaseLedger
 internal import Netlink
+internal import Node
 internal import Settings
 
 /// The settings' requirements for the machine's network.

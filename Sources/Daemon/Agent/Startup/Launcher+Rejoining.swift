@@ -3,6 +3,7 @@ internal import Keys
 internal import LeaseLedger
 internal import LeaseStore
 internal import Logging
+internal import Node
 internal import POSIX
 internal import Settings
 

@@ -8,6 +8,7 @@ internal import LeaseLedger
 internal import LeaseStore
 package import Logging
 internal import Netlink
+package import Node
 internal import POSIX
 package import Settings
 

@@ -2,6 +2,7 @@ internal import ControlAPI
 internal import Formats
 internal import Glibc
 internal import LeaseLedger
+internal import Node
 internal import POSIX
 internal import Settings
 

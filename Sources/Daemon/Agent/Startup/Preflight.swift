@@ -6,6 +6,7 @@ internal import Keys
 internal import LeaseLedger
 internal import LeaseStore
 internal import Netlink
+package import Node
 package import Settings
 
 /// The checks of feltd's start that can run beside the running daemon. They change nothing.

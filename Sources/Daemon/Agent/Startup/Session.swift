@@ -9,6 +9,7 @@ internal import LeaseLedger
 internal import LeaseStore
 internal import Logging
 internal import Netlink
+internal import Node
 internal import POSIX
 internal import Routing
 internal import Settings

@@ -1,6 +1,7 @@
 internal import Formats
 internal import Glibc
 package import Logging
+package import Node
 internal import POSIX
 
 /// A file in the run directory, through which the service tells `feltd up` why it has ended. The log has only the words.

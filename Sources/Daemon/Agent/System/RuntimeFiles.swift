@@ -5,6 +5,7 @@ internal import Glibc
 internal import Gossip
 internal import Inspection
 internal import LeaseLedger
+internal import Node
 package import POSIX
 internal import Routing
 internal import Settings

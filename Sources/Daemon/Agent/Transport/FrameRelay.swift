@@ -1,5 +1,6 @@
 internal import Addressing
 internal import LeaseLedger
+internal import Node
 internal import Routing
 internal import Synchronization
 

@@ -5,6 +5,7 @@ internal import Gossip
 internal import Keys
 internal import LeaseLedger
 internal import Logging
+internal import Node
 internal import POSIX
 internal import Paths
 internal import Routing

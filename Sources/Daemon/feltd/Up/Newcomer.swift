@@ -7,6 +7,7 @@ internal import Health
 internal import Inspection
 internal import Keys
 internal import LeaseStore
+internal import Node
 internal import POSIX
 internal import Problems
 internal import Settings

@@ -3,6 +3,7 @@ internal import Agent
 internal import ControlAPI
 internal import Formats
 internal import Glibc
+internal import Node
 internal import Settings
 internal import Synchronization
 

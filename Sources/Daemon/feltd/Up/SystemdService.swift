@@ -1,6 +1,7 @@
 internal import Addressing
 internal import Agent
 internal import LeaseStore
+internal import Node
 internal import POSIX
 internal import Settings
 internal import StateFiles

@@ -3,6 +3,7 @@ internal import Agent
 import ArgumentParser
 internal import ControlAPI
 internal import Glibc
+internal import Node
 internal import POSIX
 internal import Settings
 

@@ -3,6 +3,7 @@ internal import Agent
 internal import ControlAPI
 internal import Formats
 internal import Health
+internal import Node
 internal import Problems
 internal import Settings
 

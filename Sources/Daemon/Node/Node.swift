@@ -728,6 +728,9 @@ package struct Node: Sendable {
             feedRouting(.endLease(lease))
             write(.flannelLeases(routing.flannel.leases), for: .command(ticket: ticket))
         case .publishRoster(let edition, let ticket):
+            if let writeProblem {
+                return commands.finish(ticket, error: ControlError(.failed, "nothing has changed: \(writeProblem)"))
+            }
             rosterProposal = ticket
             feedGossip(.access(.propose(edition)))
         case .changeKeys(let edit, let ticket):

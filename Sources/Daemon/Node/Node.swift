@@ -192,7 +192,9 @@ package struct Node: Sendable {
         let now = now
         func isDue(_ deadline: Instant?) -> Bool { deadline.map { $0 <= now } ?? false }
         if isDue(routing.nextDeadline) { feedRouting(.tick) }
-        if isDue(keyTracker.nextDeadline) { feedKeyTracker(.tick(live: gossip.liveKeyPeers)) }
+        if isDue(keyTracker.nextDeadline) {
+            feedKeyTracker(.tick(live: gossip.liveKeyPeers, down: gossip.downKeyPeers))
+        }
         if isDue(storeScheduler.nextDeadline) { feedStoreScheduler(.tick) }
         if isDue(addresses.nextDeadline) { feedAddresses(.tick) }
         if isDue(namePlanner.nextDeadline) { feedNames(.tick) }
@@ -365,6 +367,8 @@ package struct Node: Sendable {
             effects.append(.checkConflicts(settings, routing.reconciler.underlay))
         }
         showKeys()
+        // Stored peers that stay silent never change, but may lack a key.
+        feedKeyTracker(.peersChanged(gossip.liveKeyPeers + gossip.downKeyPeers))
         feedAddresses(.publish)
     }
 

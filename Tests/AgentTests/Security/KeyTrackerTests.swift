@@ -72,6 +72,38 @@ import Testing
         var rings: Set<[KeyID]> { Set(trackers.map { $0.state?.ids ?? [] }) }
     }
 
+    @Test func `a member that is down gets the ring under its own key, rarely, and only while that key exists`() throws
+    {
+        let (old, new) = (ClusterKey(), ClusterKey())
+        var cluster = Cluster(nodes: 2, ring: KeyRing(sealing: old))
+        var down = cluster.peer(1)
+        func keysOfReminders(within span: Duration) -> [KeyID] {
+            let end = cluster.now + span
+            var keys: [KeyID] = []
+            while let next = cluster.trackers[0].nextDeadline, next <= end {
+                let effects = cluster.trackers[0].handle(.tick(live: [], down: [down]), at: next)
+                for case .pass(_, down, let key) in effects { keys.append(key) }
+            }
+            cluster.now = end
+            return keys
+        }
+        try cluster.change(0) { try $0.add(new) }
+        #expect(keysOfReminders(within: .seconds(600)) == [], "it can still read this node's datagrams")
+        try cluster.change(0) { try $0.use(new.id) }
+        #expect(keysOfReminders(within: .seconds(5)) == [old.id])
+        _ = keysOfReminders(within: .seconds(600))
+        #expect(keysOfReminders(within: .seconds(600)).count == 10)
+
+        down.link = .metered
+        #expect(keysOfReminders(within: .seconds(600)) == [])
+        down.link = .ordinary
+        try cluster.give(.peersChanged([down]), to: 0)
+        #expect(keysOfReminders(within: .seconds(5)) == [old.id])
+        try cluster.change(0) { try $0.remove(old.id) }
+        #expect(keysOfReminders(within: .seconds(600)) == [])
+        #expect(cluster.trackers[0].nextDeadline == nil)
+    }
+
     @Test func `a machine that joins after a rotation gets the ring's history`() throws {
         let (old, new) = (ClusterKey(), ClusterKey())
         var cluster = Cluster(nodes: 2, ring: KeyRing(sealing: old))

@@ -20,6 +20,15 @@ extension Gossip {
 
     var liveKeyPeers: [KeyTracker.Peer] { ledger?.live.all.keys.compactMap { keyPeer($0) } ?? [] }
 
+    /// The members that are down. A machine that has left or was forgotten is none.
+    var downKeyPeers: [KeyTracker.Peer] {
+        guard let table = ledger?.table else { return [] }
+        let down = table.all.filter {
+            !isLive($0.nodeID) && $0.record.role != .departed && !table.isForgotten($0.nodeID)
+        }
+        return down.map(\.nodeID).sorted().compactMap { keyPeer($0) }
+    }
+
     func knowsSender(of datagram: OpenedDatagram) -> Bool {
         guard let sender = DatagramHeader.sender(of: datagram.bytes), let table = ledger?.table else { return false }
         return table[sender] != nil || table.isBanned(sender)

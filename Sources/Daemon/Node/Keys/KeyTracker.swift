@@ -7,8 +7,10 @@ internal import LeaseLedger
 /// Each node's record lists the ids of the keys that the node holds. A node that sees a live peer with other keys sends
 /// it the ring, sealed to that peer alone, in a datagram under a cluster key that the peer has. All nodes merge rings
 /// in the same way, so the last operation reaches every node, and a node that was away catches up when it is heard
-/// again. A ring is saved to the disk before it is used. Pure: the daemon carries out the effects and returns their
-/// results as inputs.
+/// again. A ring is saved to the disk before it is used. Pure.
+///
+/// A member that lacks the sealing key cannot read this node's datagrams, and NAT may keep its own from arriving. Then
+/// it is never heard again, so members that seem down get the ring as well, one at a time and ever more rarely.
 struct KeyTracker: Sendable {
     /// A peer, and the keys that its record shows.
     struct Peer: Hashable, Sendable {
@@ -39,7 +41,8 @@ struct KeyTracker: Sendable {
         case received(KeyRingState, from: NodeID)
         case saved(KeyRingFile)
         case saveFailed
-        case tick(live: [Peer])
+        /// `down`: the other peers, except those that are no longer members.
+        case tick(live: [Peer], down: [Peer] = [])
     }
 
     enum Effect: Hashable {
@@ -72,6 +75,9 @@ struct KeyTracker: Sendable {
     private var sendsToAll = false
     private var passesAt: Instant?
     private var nextWait = backoff.first
+    /// When a member that is down gets the ring next. Nil while all peers have the sealing key.
+    private var remindsAt: Instant?
+    private var reminders = 0
     /// Peers that still get the ring in this round.
     private var queue: [Peer] = []
     /// When each peer that seals with an outdated key was last sent the ring.
@@ -81,6 +87,7 @@ struct KeyTracker: Sendable {
     private var random: SplitMix64
 
     private static let backoff = Backoff(first: .seconds(1), limit: .seconds(30))
+    private static let reminderBackoff = Backoff(first: .seconds(5), limit: .seconds(60))
     private static let helpedAtOnce = 3
     /// How many peers get the ring in one batch, and the pause after it. A larger burst would overrun the network's
     /// buffers.
@@ -95,7 +102,7 @@ struct KeyTracker: Sendable {
     }
 
     var state: KeyRingState? { file?.state }
-    var nextDeadline: Instant? { [savesAgainAt, passesAt].lazy.compactMap(\.self).min() }
+    var nextDeadline: Instant? { [savesAgainAt, passesAt, remindsAt].lazy.compactMap(\.self).min() }
 
     /// Whether a datagram under this key is accepted. An outdated key is accepted only from known nodes, so a machine
     /// that has nothing but a leaked key can no longer join.
@@ -137,6 +144,7 @@ struct KeyTracker: Sendable {
         switch input {
         case .peersChanged(let peers):
             if passesAt == nil, peers.contains(where: lacksKeys) { passesAt = now + Self.backoff.first }
+            if remindsAt == nil, peers.contains(where: lacksSealingKey) { beginReminders(now) }
             return []
         case .heard(let peer, let key):
             // The peer cannot read answers under the new key, so the ring is sent under the peer's own.
@@ -164,18 +172,20 @@ struct KeyTracker: Sendable {
             nextWait = Self.backoff.first
             passed = [:]
             passesAt = sendsToAll ? now : now + Self.backoff.first
+            if saved.state.sealingID != file.state.sealingID { beginReminders(now) }
             return [.use(saved.state)] + save()
         case .saveFailed:
             isSaving = false
             savesAgainAt = now + .seconds(2)
             return []
-        case .tick(let live):
+        case .tick(let live, let down):
             var effects: [Effect] = []
             if let due = savesAgainAt, due <= now {
                 savesAgainAt = nil
                 effects += save()
             }
             if let due = passesAt, due <= now { effects += pass(to: live, now) }
+            if let due = remindsAt, due <= now { effects += remind(down, besides: live, now) }
             return effects
         }
     }
@@ -215,8 +225,30 @@ struct KeyTracker: Sendable {
         for peer in peers { passed[peer.nodeID] = now }
         passesAt = now + (queue.isEmpty ? nextWait : Self.pause)
         if queue.isEmpty { nextWait = Self.backoff.next(after: nextWait) }
-        return peers.compactMap { peer in
-            state.ids.first { peer.security.keyIDs.contains($0.bits) }.map { .pass(state, to: peer, key: $0) }
+        return peers.compactMap { peer in commonKey(with: peer).map { .pass(state, to: peer, key: $0) } }
+    }
+
+    private func commonKey(with peer: Peer) -> KeyID? { state?.ids.first { peer.security.keyIDs.contains($0.bits) } }
+
+    // MARK: Members that are down
+
+    /// Whether a peer can read only an older key of the ring.
+    private func lacksSealingKey(_ peer: Peer) -> Bool { commonKey(with: peer).map { $0 != state?.sealingID } ?? false }
+
+    private mutating func beginReminders(_ now: Instant) {
+        reminders = 0
+        remindsAt = now + Self.reminderBackoff.first
+    }
+
+    /// - Parameter live: they keep the timer running, because they may go down before they have the key.
+    private mutating func remind(_ down: [Peer], besides live: [Peer], _ now: Instant) -> [Effect] {
+        let behind = down.filter { lacksSealingKey($0) && $0.link != .metered }
+        reminders += 1
+        let isNeeded = !behind.isEmpty || live.contains(where: lacksSealingKey)
+        remindsAt = isNeeded ? now + Self.reminderBackoff.delay(after: reminders) : nil
+        guard let state, let peer = behind.randomElement(using: &random), let key = commonKey(with: peer) else {
+            return []
         }
+        return [.pass(state, to: peer, key: key)]
     }
 }

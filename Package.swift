@@ -55,7 +55,7 @@ let package = Package(
         .package(url: "https://github.com/apple/swift-log", exact: "1.16.2"),
     ] + (hasWebServer ? webServer + [.package(path: "Packaging/Pins")] : []),
     // Each folder of Sources is a layer. A target depends on its own layer and on those above it in this list; Proof is
-    // for tests. It links Dataplane, Netlink and ControlAPI for their plans and values, but opens no socket.
+    // for tests. It links the machine's modules for their plans and values, but opens no socket.
     targets: [
         // System: C headers and system libraries, and files and processes in Swift.
         .target(name: "CLinux", path: "Sources/System/CLinux"),
@@ -206,7 +206,8 @@ let package = Package(
             name: "PathSimulation",
             dependencies: [
                 "Addressing", "LeaseLedger", "Gossip", "Access", "Paths", "DataPath", "Dataplane", "Netlink",
-                "ControlAPI", "Routing", "Simulation",
+                "ControlAPI", "Routing", "Simulation", "Names", "LeaseStore", "Problems", "Health", "Keys", "Settings",
+                "Node",
             ], path: "Sources/Proof/PathSimulation"),
         .executableTarget(
             name: "Exploration", dependencies: ["Addressing", "LeaseLedger", "Gossip", "Access", "Simulation"],

@@ -1,37 +1,46 @@
 internal import Addressing
 internal import Dataplane
 internal import Gossip
+internal import Keys
 internal import LeaseLedger
+internal import LeaseStore
+internal import Names
+internal import Node
 internal import Routing
+internal import Settings
+internal import Simulation
 internal import Synchronization
 
-/// A member's machine: a disk, a kernel, a processor, and feltd's state machines while it runs.
+/// A member's machine: a disk, a kernel, a processor, containers, and feltd while it runs.
 final class Machine: Host {
-    /// A running instance of feltd.
+    /// A running instance of feltd: the node, and the state of its shell.
     final class Process {
-        var gossip: Gossip
-        var routing: Routing
+        var node: Node
         var frames: FrameRouter
         let framePort: UInt16
-        /// The datagrams and inputs that have arrived while the processor was busy.
-        var datagrams: [IncomingDatagram] = []
-        var inputs: [World.Input] = []
+        /// The ids of the keys that open datagrams. The first one seals.
+        private(set) var keys: [KeyID] = []
+        var groups: Set<AnyIPAddress> = []
+        var probeEndpoint: Endpoint?
+        var names: NameThread?
+        /// The database's writes that have failed. As in `StoreWriter`, the next one repeats them.
+        var unwritten: [Node.Write.Content] = []
+        /// The datagrams and events that have arrived while the processor was busy.
+        var datagrams: [OpenedDatagram] = []
+        var pending: [World.Event] = []
         var scheduledAt: Instant?
 
-        init(gossip: Gossip, routing: Routing, frames: FrameRouter, framePort: UInt16) {
-            self.gossip = gossip
-            self.routing = routing
+        init(_ node: Node, frames: FrameRouter, framePort: UInt16) {
+            self.node = node
             self.frames = frames
             self.framePort = framePort
+            use(node.keys)
         }
-    }
 
-    struct Disk {
-        var own: OwnCommit?
-        var reserved: UInt64 = 0
-        var peers: [StoredMember] = []
-        var settings: NetworkSettings?
-        var paths = StoredPaths()
+        var gossip: Gossip { node.gossip }
+        var routing: Routing { node.routing }
+
+        func use(_ new: GossipKeys) { keys = new.ring?.keys.map(\.id) ?? [] }
     }
 
     /// Counts the signatures that are made or checked.
@@ -43,9 +52,19 @@ final class Machine: Host {
 
     let nodeID: NodeID
     let meter = Meter()
+    /// The public key of the WireGuard device.
+    var wireGuardKey: [UInt8]
     var process: Process?
     var kernel = Kernel()
     var disk = Disk()
+    /// The lists of names in the run directory, which outlast feltd but not a boot.
+    var savedNames: NameSnapshot?
+    /// The subnet that subnet.env names.
+    var lease: IPv4Block?
+    /// Every subnet that the machine has claimed. A peer may send it a previous one's packets for a moment.
+    var claimedSubnets: Set<IPv4Block> = []
+    /// The names of the running containers, by their addresses.
+    var containers: [AnyIPAddress: String] = [:]
     var hasStrictReversePath = false
     /// A firewall keeps the probes from feltd.
     var dropsProbes = false
@@ -54,27 +73,23 @@ final class Machine: Host {
     /// Whether the machine relays its peers' packets. False stands for --no-relay.
     var relaysPackets = true
     var isMetered = false
-    /// Whether the machine's status report names a problem.
+    /// Whether feltd's survey of the machine finds a problem.
     var hasProblem = false
-    /// --public-ip NAME, and what that last led to.
+    /// --public-ip, as a name or as an address.
     var publicName: String?
     var publicAddress: AnyIPAddress?
     var busyUntil = Instant.zero
 
+    static let clusterID: UInt64 = 1
+
     init(index: Int, nodeID: NodeID, site: Site, address: AnyIPAddress) {
         self.nodeID = nodeID
+        wireGuardKey = nodeID.networkBytes + nodeID.networkBytes
         super.init(index: index, site: site, address: address)
     }
 
     var name: String { "n\(index)" }
     var publicKey: [UInt8] { nodeID.networkBytes + nodeID.networkBytes }
-    var endpoints: [Endpoint] {
-        (publicAddress.map { [Endpoint(address: $0, port: endpoint.port)] } ?? []) + [endpoint]
-    }
-
-    /// A dummy status report, as long as a real report without unusual paths.
-    var reportBytes: [UInt8] { [UInt8](repeating: hasProblem ? 1 : 0, count: 46) }
-    var report: OwnReport { OwnReport(bytes: reportBytes, content: reportBytes, faults: hasProblem ? [1] : []) }
 
     var underlay: Underlay {
         Underlay(
@@ -82,91 +97,92 @@ final class Machine: Host {
             prefixLength: Site.prefixLength, mtu: 1_500)
     }
 
+    var attachment: NetworkAttachment {
+        var attachment = NetworkAttachment(only: underlay)
+        attachment.hardwareAddress = hardwareAddress
+        return attachment
+    }
+
     var link: LinkChange {
         let index = underlay.interfaceIndex
         return hasCarrier ? .table(neighbours.mapValues(\.hardwareAddress), on: index) : .carrierLost(on: index)
     }
 
-    /// Creates feltd's state machines from the disk and the kernel.
-    func launch(_ settings: NetworkSettings, hasSeeds: Bool, using random: inout SplitMix64, at now: Instant) {
-        let record = firstRecord(settings)
-        let vtepMAC = record.backend.vtepMAC ?? hardwareAddress
-        disk.reserved += 1 << 16
-        let options = Routing.Options(clusterID: 1, firstRecord: record, vtepMAC: vtepMAC) {
-            settings, vtepMAC, subnet in
-            var configuration = DataplaneConfiguration(settings: settings, vtepMAC: vtepMAC, ownSubnet: subnet)
-            configuration.isAutomatic = settings.isAutomatic
-            guard settings.isAutomatic else { return configuration }
-            configuration.wireGuard = WireGuardOptions(privateKey: [], port: 61_000, sharedPort: Packet.gossipPort)
-            return configuration
+    /// Creates the node from the disk and the kernel, by the decisions of feltd's start.
+    /// - Parameter common: the settings that the machine shares with others.
+    func launch(_ common: FeltdConfiguration, using random: inout SplitMix64, at now: Instant) throws(StartFailure) {
+        let configuration = configuration(common)
+        var start = NodeStart(configuration, state: disk.contents.state, keyRing: disk.contents.keyRing)
+        start.backupRoster = start.keyRing?.access?.backupRoster ?? []
+        let offer = try start.settingsOffer()
+        let vtepMAC = start.state.own?.vtepMAC ?? MACAddress(locallyAdministered: UInt64(index) + 1)
+        if disk.isFull {
+            start.writeProblem = World.diskFull
+        } else {
+            disk.edit { [own = start.ownState(of: nodeID, vtepMAC: vtepMAC)] in $0.state.own = own }
         }
+        let signer = signer(runNonce: random.next())
+        let cryptography = ModelCryptography(signer.identity)
+        let record = start.firstRecord(
+            of: signer.identity, on: attachment, hasIPv6: false, settings: offer.settings, vtepMAC: vtepMAC,
+            fingerprint: UInt64(index), software: "sim", cryptography: cryptography)
+        let encryption = EncryptionPolicy(
+            configuration, address: address, isNew: !offer.agreed, ties: start.ties, hasWireGuard: true)
+        var setup = NodeSetup(
+            configuration, encryption: encryption, clusterID: Self.clusterID, firstRecord: record, vtepMAC: vtepMAC)
+        setup.cryptography = cryptography
+        setup.wireGuard = NodeSetup.WireGuard(privateKey: [], publicKey: wireGuardKey, port: 61_000, sharesPort: true)
+        setup.hasKernelIPv6 = false
         var left = kernel.inheritance
-        left.paths = disk.paths
+        left.paths = disk.contents.paths
         left.link = [link]
+        let node = Node(
+            setup, from: start, offer: offer, signer: signer, attachment: attachment, inheriting: left,
+            seed: random.next(), at: now)
         process = Process(
-            gossip: Gossip(
-                configuration: configuration(record, settings, hasSeeds: hasSeeds, using: &random), restored: disk.peers
-            ),
-            routing: Routing(
-                options, attachment: NetworkAttachment(only: underlay), inheriting: left, seed: random.next(), at: now),
-            frames: FrameRouter(nodeID: nodeID, relays: record.relaysPackets),
+            node, frames: FrameRouter(nodeID: nodeID, relays: record.relaysPackets),
             framePort: UInt16.random(in: 32_768...60_999, using: &random))
     }
 
-    /// Ends feltd. The peers' records are on the disk by then.
+    /// SIGKILL. The writes that are under way are lost.
     func kill() {
-        guard let gossip = process.take()?.gossip, let ledger = gossip.ledger else { return }
-        disk.peers = ledger.table.all.filter { $0.nodeID != nodeID }.sorted { $0.nodeID < $1.nodeID }.map { record in
-            StoredMember(
-                record: record, incarnation: gossip.members[record.nodeID]?.incarnation ?? 0,
-                lastHeard: ledger.lastHeard(record.nodeID))
-        }
+        savedNames = process.take()?.names?.runSnapshot ?? savedNames
     }
 
-    private func firstRecord(_ settings: NetworkSettings) -> NodeRecord {
-        let vtepMAC = MACAddress(locallyAdministered: UInt64(index) + 1)
-        var record =
-            disk.own?.record.record
-            ?? NodeRecord(
-                nodeID: nodeID, publicKey: publicKey, version: RecordVersion(sequence: 0, runNonce: 0), name: name,
-                fingerprint: UInt64(index), endpoint: endpoint, publicIP: address, backend: .alloc, software: "sim")
-        record.version.sequence = max(disk.reserved, record.version.sequence)
-        record.isBehindNAT = record.isBehindNAT && record.endpoints == endpoints
-        record.endpoints = endpoints
-        record.publicIP = publicAddress ?? address
-        record.publicName = publicName
-        record.relaysPackets = relaysPackets && !isMetered
-        record.isMetered = isMetered
-        record.link = NodeLink(hardwareAddress: hardwareAddress)
-        record.tunnels = settings.tunnels(vtepMAC: vtepMAC)
-        if settings.isAutomatic {
-            let offer = WireGuardOffer(publicKey: publicKey, port: Packet.gossipPort)
-            record.tunnels += [.wireGuard(offer), .automatic(requiresEncryption: false)]
-        }
-        return record
+    func cutPower(at now: Instant) {
+        process = nil
+        disk.cutPower(at: now)
+        kernel = Kernel()
+        savedNames = nil
+        lease = nil
+        containers = [:]
     }
 
-    private func configuration(
-        _ record: NodeRecord, _ settings: NetworkSettings, hasSeeds: Bool, using random: inout SplitMix64
-    ) -> GossipConfiguration {
-        let meter = meter
+    private func configuration(_ common: FeltdConfiguration) -> FeltdConfiguration {
+        var configuration = common
+        configuration.name = name
+        configuration.relays = relaysPackets
+        configuration.isMetered = isMetered
+        configuration.publicName = publicName
+        configuration.publicIP = publicAddress
+        return configuration
+    }
+
+    /// Nobody forges anything here, so a check only costs time.
+    private func signer(runNonce: UInt64) -> Signer {
+        let (meter, sign) = (meter, ModelCryptography.identity(nodeID).sign)
         @Sendable func verify() -> Bool {
             meter.count()
             return true
         }
-        let identity = LeaseLedger.Identity(clusterID: 1, nodeID: nodeID, publicKey: publicKey, runNonce: random.next())
-        {
-            _ in
+        let identity = LeaseLedger.Identity(
+            clusterID: Self.clusterID, nodeID: nodeID, publicKey: publicKey, runNonce: runNonce
+        ) {
             meter.count()
-            return [UInt8](repeating: 0, count: SignedRecord.signatureLength)
+            return sign($0)
         }
-        var configuration = GossipConfiguration(
-            identity: identity, own: record, reserved: disk.reserved, hint: disk.own?.hint,
-            offer: SettingsOffer(settings: settings, agreed: disk.settings != nil, named: 1),
-            verifyRecord: { _ in verify() }, verifyRevocation: { _ in verify() }, tunnels: { _ in record.tunnels },
-            hasSeeds: hasSeeds, randomSeed: random.next())
-        configuration.verify = { _, _, _ in verify() }
-        configuration.storedPaths = disk.paths.endpoints
-        return configuration
+        return Signer(
+            identity: identity, verifyRecord: { _ in verify() }, verifyRevocation: { _ in verify() },
+            verify: { _, _, _ in verify() })
     }
 }

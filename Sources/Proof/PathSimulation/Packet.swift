@@ -1,6 +1,7 @@
 internal import Addressing
 internal import DataPath
 internal import Gossip
+internal import Keys
 internal import Paths
 internal import Routing
 
@@ -9,7 +10,7 @@ struct Packet {
     enum Transport { case udp, tcp, icmp }
 
     indirect enum Payload {
-        case gossip([UInt8])
+        case gossip([UInt8], key: KeyID)
         case keepalive(Beacon?)
         case probe(Probe)
         case kernelProbe(KernelProbe)
@@ -52,7 +53,7 @@ struct Packet {
 extension Packet.Payload {
     var length: Int {
         switch self {
-        case .gossip(let bytes): bytes.count + DatagramHeader.sealingOverhead
+        case .gossip(let bytes, _): bytes.count + DatagramHeader.sealingOverhead
         case .keepalive(let beacon): beacon?.bytes.count ?? 0
         case .probe(let probe): probe.bytes.count
         case .kernelProbe, .refusal, .data: 32

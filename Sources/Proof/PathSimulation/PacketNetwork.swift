@@ -5,6 +5,7 @@ internal import Dataplane
 internal import Gossip
 internal import LeaseLedger
 internal import Netlink
+internal import Node
 internal import Paths
 internal import Routing
 internal import Simulation
@@ -14,7 +15,8 @@ internal import Simulation
 final class PacketNetwork {
     /// A datagram, beacon or input that reaches a running feltd.
     enum Arrival {
-        case datagram(IncomingDatagram)
+        /// feltd drops it unless it has the key.
+        case datagram(OpenedDatagram)
         case beacon(Beacon, from: Endpoint)
         case input(Routing.Input)
     }
@@ -86,8 +88,14 @@ final class PacketNetwork {
 
     func add(_ host: Host) {
         hosts.append(host)
-        if let machine = host as? Machine { machinesByKey[machine.publicKey] = machine }
+        if let machine = host as? Machine { machinesByKey[machine.wireGuardKey] = machine }
         attach(host)
+    }
+
+    /// Gives a machine that is off another key for WireGuard, as a boot does.
+    func renewWireGuardKey(of machine: Machine) {
+        machine.wireGuardKey = ModelCryptography.seed(random.next())
+        machinesByKey[machine.wireGuardKey] = machine
     }
 
     /// Takes a host to another site or address. Its cable must be unplugged.
@@ -167,6 +175,20 @@ final class PacketNetwork {
         }
     }
 
+    /// The machine at which a container's packet for this address arrives. Nil if it is lost.
+    func receiver(of address: AnyIPAddress, from sender: Machine) -> Machine? {
+        guard let subnet = sender.kernel.ownSubnet else { return nil }
+        if subnet.contains(address) { return sender }
+        let source = Endpoint(address: .v4(subnet.base.advanced(by: 2)), port: 50_000)
+        isTesting = true
+        defer { isTesting = false }
+        reached = nil
+        send(
+            Packet(source: source, destination: Endpoint(address: address, port: 80), payload: .data, transport: .tcp),
+            from: sender)
+        return reached
+    }
+
     /// A stranger sends to a container from its own address: by a route through the machine, and in VXLAN.
     func knock(at machine: Machine, from stranger: Host) {
         guard let subnet = machine.kernel.ownSubnet, machine.process != nil else { return }
@@ -222,7 +244,7 @@ final class PacketNetwork {
         guard let peer = peers.first(where: { $0.subnets.contains { $0.contains(packet.destination.address) } }),
             let endpoint = machine.kernel.sessions[peer.publicKey]?.endpoint
         else { return }
-        let payload = Packet.Payload.wireGuard(packet, from: machine.publicKey, to: peer.publicKey)
+        let payload = Packet.Payload.wireGuard(packet, from: machine.wireGuardKey, to: peer.publicKey)
         machine.kernel.sessions[peer.publicKey]?.counters.sent += UInt64(payload.length)
         countKeepalives(of: peer.publicKey, at: endpoint, for: packet, on: machine)
         guard let loopback = endpoint.address.v4, loopback.isLoopback else {
@@ -238,7 +260,7 @@ final class PacketNetwork {
         var lengths: [Int] = []
         if machine.kernel.sessions[peer]?.handshakeAt.map({ now - $0 >= .seconds(120) }) ?? true {
             machine.kernel.sessions[peer]?.handshakeAt = now
-            other?.kernel.sessions[machine.publicKey]?.handshakeAt = now
+            other?.kernel.sessions[machine.wireGuardKey]?.handshakeAt = now
             lengths += [148, 92]
         }
         if case .probe(let probe) = packet.payload, probe.isAnswer { lengths.append(32) }
@@ -307,7 +329,7 @@ final class PacketNetwork {
         case .leaving(let packet, let host, let site):
             guard let other = self.site(at: packet.destination.address), !loses(loss) else { return }
             other.uplinkBytes[packet.payload.kind, default: 0] += packet.length
-            if case .wireGuard = packet.payload, loses(wireGuardLoss[[site.index, other.index]] ?? 0) { return }
+            if isSeenAsWireGuard(packet), loses(wireGuardLoss[[site.index, other.index]] ?? 0) { return }
             cross(other, .down, packet, as: .entering(packet, from: host, other))
         case .entering(var packet, let host, let site):
             guard let index = site.router.receiver(at: packet.destination.port, from: packet.source, at: now),
@@ -316,6 +338,12 @@ final class PacketNetwork {
             packet.destination = hosts[index].endpoint
             receive(packet, from: host, at: hosts[index])
         }
+    }
+
+    private func isSeenAsWireGuard(_ packet: Packet) -> Bool {
+        guard case .wireGuard(let inner, _, _) = packet.payload else { return false }
+        if case .probe = inner.payload { return mutant != .probesBesideTunnel }
+        return true
     }
 
     private func loses(_ share: Double) -> Bool { share > 0 && Double.random(in: 0..<1, using: &random) < share }
@@ -332,7 +360,9 @@ final class PacketNetwork {
 
     private func receive(_ packet: Packet, from sender: Host, at host: Host) {
         let machine = host as? Machine
-        if let meant = packet.readableDestination, machine?.disk.own?.record.claim?.subnet.contains(meant) != true {
+        if let meant = packet.readableDestination,
+            machine?.claimedSubnets.contains(where: { $0.contains(meant) }) != true
+        {
             leak(from: sender, to: machine?.name ?? "a stranger at \(host.address)")
         }
         guard let machine else { return }
@@ -345,8 +375,11 @@ final class PacketNetwork {
             return accept(packet, on: machine, from: .underlay)
         }
         switch packet.payload {
-        case .gossip(let bytes):
-            arrivals.append((machine, .datagram(IncomingDatagram(bytes: bytes, source: packet.source, isAtDoor: true))))
+        case .gossip(let bytes, let key):
+            let datagram = OpenedDatagram(
+                bytes: bytes, source: packet.source, key: key, destination: machine.address,
+                interfaceIndex: Kernel.Interface.underlay.rawValue)
+            arrivals.append((machine, .datagram(datagram)))
         case .keepalive(let beacon?): arrivals.append((machine, .beacon(beacon, from: packet.source)))
         case .vxlan(let inner):
             if admits(inner, sentBy: packet.source.address, at: machine) { accept(inner, on: machine, from: .vxlan) }
@@ -368,7 +401,7 @@ final class PacketNetwork {
     }
 
     private func decrypt(_ payload: Packet.Payload, from source: Endpoint, on machine: Machine) {
-        guard case .wireGuard(let packet, let sender, machine.publicKey) = payload, !machine.dropsWireGuard,
+        guard case .wireGuard(let packet, let sender, machine.wireGuardKey) = payload, !machine.dropsWireGuard,
             let peer = machine.kernel.entries?.wireGuardPeers.first(where: { $0.publicKey == sender })
         else { return }
         machine.kernel.sessions[sender]?.endpoint = source

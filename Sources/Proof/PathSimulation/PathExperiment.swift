@@ -4,6 +4,7 @@ internal import Dataplane
 internal import Gossip
 internal import LeaseLedger
 internal import Netlink
+internal import Node
 internal import Paths
 internal import Routing
 package import Simulation
@@ -55,9 +56,8 @@ package final class PathExperiment {
         self.link = link
         self.scenario = scenario
         random = SplitMix64(seed: seed)
-        var settings = NetworkSettings(pool: try SubnetPool(network: try IPv4Block(parsing: "10.244.0.0/16")))
-        settings.isAutomatic = scenario != .massStart && scenario != .changes
-        world = World(settings: settings, mutant: mutant, seed: random.next())
+        let isAutomatic = scenario != .massStart && scenario != .changes
+        world = try World(isAutomatic: isAutomatic, mutant: mutant, seed: random.next())
     }
 
     /// - Parameter checksGoals: whether each machine's goal is compared with a fresh one after every input. That takes
@@ -82,6 +82,10 @@ package final class PathExperiment {
         case .slowLink: changeRoundTrip()
         case .quiet, .resting:
             violations = QuietStory(world, rests: scenario == .resting, link: link, seed: random.next()).play()
+        case .powerCuts, .managedPowerCuts:
+            let story = PowerCutStory(world, isManaged: scenario == .managedPowerCuts, seed: random.next())
+            violations = story.play()
+            recovery = story.recovery
         case .quietLossy: keepSilentOnLossyUplink()
         case .massStart, .changes: overload()
         }
@@ -130,23 +134,11 @@ package final class PathExperiment {
         return stranger
     }
 
-    private func powerOff(_ machine: Machine) {
-        machine.kill()
-        machine.kernel = Kernel()
-        network.setCarrier(of: machine, to: false)
-    }
-
-    private func powerOn(_ machine: Machine) {
-        network.setCarrier(of: machine, to: true)
-        world.start(machine)
-    }
-
     private func carry(_ machine: Machine, to site: Site, address: AnyIPAddress) {
         network.setCarrier(of: machine, to: false)
         pass(seconds: 1)
         network.move(machine, to: site, address: address)
         network.setCarrier(of: machine, to: true)
-        world.post(.addressChanged, to: machine)
     }
 
     // MARK: Checking
@@ -267,13 +259,13 @@ package final class PathExperiment {
         network.move(far, to: far.site, address: Site.address(50))
         addStranger(to: lan[0].site, at: far.address)
         startAll()
-        powerOff(lan[1])
+        world.powerOff(lan[1])
         pass(seconds: [1, 30].randomElement(using: &random) ?? 1)
         let taken = lan[1].address
         network.move(lan[1], to: lan[1].site, address: Site.address(60))
         addStranger(to: lan[0].site, at: taken)
         pass(seconds: 30)
-        powerOn(lan[1])
+        world.powerOn(lan[1])
         expectRecovery()
     }
 
@@ -320,15 +312,15 @@ package final class PathExperiment {
         lan[0].site.checksSources = lane == .vxlan
         startAll()
         if lane == .wireGuard {
-            powerOff(lan[1])
+            world.powerOff(lan[1])
             pass(seconds: 30)
         }
         if Bool.random(using: &random) { world.stop(lan[0]) } else { lan[0].kill() }
         lan[0].site.checksSources = false
         pass(seconds: 5)
-        powerOff(lan[1])
-        if Bool.random(using: &random) { lan[1].disk.paths = StoredPaths() }
-        powerOn(lan[1])
+        world.powerOff(lan[1])
+        if Bool.random(using: &random) { lan[1].disk.edit { $0.paths = StoredPaths() } }
+        world.powerOn(lan[1])
         expect("the pair connects on the neighbour's lane", within: 15) { connect(lan[0], lan[1], on: lane) }
         let time = recovery
         expect("it stays there", for: 60) { connect(lan[0], lan[1], on: lane) }
@@ -383,12 +375,12 @@ package final class PathExperiment {
         expect("it stays so", for: 400) { report(of: shop, on: other)?.kind == .direct }
         world.run(for: .seconds(240))
         guard let contact = world.machines.first(where: { $0.nodeID == shop.process?.gossip.contact }) else { return }
-        powerOff(contact)
+        world.powerOff(contact)
         world.run(for: .seconds(150))
         expectFirstPackets()
         if world.falseFailures > 0 { fail("live machines were declared down \(world.falseFailures) times") }
         world.run(for: .seconds(240))
-        powerOff(other)
+        world.powerOff(other)
         // Its contact's verdict takes five minutes, and reaches metered machines within two more.
         world.run(for: .seconds(425))
         for machine in world.machines where machine.process?.gossip.isLive(other.nodeID) == true {
@@ -533,7 +525,7 @@ package final class PathExperiment {
             if world.suspicions > suspicions { fail("\(name), there are \(world.suspicions - suspicions) suspicions") }
         }
         if world.falseFailures > 0 { fail("live machines were declared down \(world.falseFailures) times") }
-        powerOff(slow)
+        world.powerOff(slow)
         expect("a power cut is noticed", within: 40) { healthy.process?.gossip.isLive(slow.nodeID) == false }
     }
 
@@ -563,7 +555,7 @@ package final class PathExperiment {
         }
         network.loss = 0
         for site in network.sites { site.router.hasUplink = true }
-        for machine in world.machines { powerOn(machine) }
+        for machine in world.machines { world.powerOn(machine) }
         expectRecovery()
     }
 
@@ -581,10 +573,10 @@ package final class PathExperiment {
         case .unplug: network.setCarrier(of: machine, to: false)
         case .carry: carry(machine, to: other, address: other.freeAddress(from: 10))
         case .stop: world.stop(machine)
-        case .powerOff: powerOff(machine)
+        case .powerOff: world.powerOff(machine)
         case .replace:
             let taken = machine.address
-            powerOff(machine)
+            world.powerOff(machine)
             network.move(machine, to: site, address: site.freeAddress(from: 10))
             addStranger(to: site, at: taken)
         case .flush: flush(machine)
@@ -596,7 +588,7 @@ package final class PathExperiment {
         case .dropWireGuard: network.wireGuardLoss[[site.index, other.index]] = 1
         case .lose: network.loss = 0.2
         case .toggleFilter: site.passesOnlyFeltPorts.toggle()
-        case .powerOffHub: powerOff(hub)
+        case .powerOffHub: world.powerOff(hub)
         }
     }
 
@@ -612,7 +604,7 @@ package final class PathExperiment {
             world.run(for: .seconds(60))
             for machine in world.machines.suffix(10) {
                 network.move(machine, to: site, address: site.freeAddress(from: 100))
-                world.post(.addressChanged, to: machine)
+                world.post(.routing(.kernel(.networkChanged)), to: machine)
                 world.run(for: .milliseconds(350))
             }
         }

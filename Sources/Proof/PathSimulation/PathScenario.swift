@@ -40,6 +40,10 @@ package enum PathScenario: String, CaseIterable, Sendable {
     case massStart = "mass-start"
     /// Ten of them change their addresses in 3.5 s.
     case changes
+    /// Power cuts and bad disks meet commands, key rotations, new addresses and containers that swap theirs.
+    case powerCuts = "power-cuts"
+    /// The same in a managed cluster, with edits of the roster.
+    case managedPowerCuts = "managed-power-cuts"
 }
 
 /// A fault in what the simulator carries out. The scenario that each names must find it.
@@ -52,10 +56,14 @@ package enum PathMutant: String, CaseIterable, Sendable {
     case admitsByAddress = "admits-by-address"
     /// Plain routes are tried with UDP to Felt's port.
     case probesWithFeltPort = "probes-with-felt-port"
-    /// Gossip never hears which paths to avoid.
-    case ignoresVerdicts = "ignores-verdicts"
-    /// Every change of a peer costs as much as starting a process, and triggers a test of all paths.
+    /// Probes pass where the tunnel's other packets are lost.
+    case probesBesideTunnel = "probes-beside-tunnel"
+    /// Every event costs as much as starting a process, and triggers a test of all paths.
     case lacksBudgets = "lacks-budgets"
+    /// The disks report writes as synced while they are only in the kernel's cache.
+    case ignoresSyncs = "ignores-syncs"
+    /// A machine publishes no list of names once the cluster runs.
+    case keepsOldNames = "keeps-old-names"
 
     package var scenario: PathScenario {
         switch self {
@@ -63,8 +71,9 @@ package enum PathMutant: String, CaseIterable, Sendable {
         case .guardsWithRoute: .flush
         case .admitsByAddress: .sameRange
         case .probesWithFeltPort: .portFilter
-        case .ignoresVerdicts: .dropsWireGuard
+        case .probesBesideTunnel: .dropsWireGuard
         case .lacksBudgets: .massStart
+        case .ignoresSyncs, .keepsOldNames: .powerCuts
         }
     }
 }

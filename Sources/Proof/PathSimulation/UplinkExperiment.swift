@@ -1,6 +1,8 @@
 internal import Addressing
-internal import Gossip
+internal import ControlAPI
 internal import LeaseLedger
+internal import Node
+internal import Problems
 internal import Routing
 package import Simulation
 
@@ -54,9 +56,7 @@ package final class UplinkExperiment {
 
     package init(_ configuration: Configuration) throws {
         self.configuration = configuration
-        var settings = NetworkSettings(pool: try SubnetPool(network: try IPv4Block(parsing: "10.244.0.0/16")))
-        settings.isAutomatic = true
-        world = World(settings: settings, mutant: nil, seed: configuration.seed)
+        world = try World(isAutomatic: true, mutant: nil, seed: configuration.seed)
         for index in 0..<configuration.machines {
             let isPublic = index < configuration.publicMachines
             let machine = world.addMachine(
@@ -119,26 +119,28 @@ package final class UplinkExperiment {
     }
 
     /// Takes four seconds. Every asker must get a report.
-    private func reports(_ pairs: [(asker: Machine, subject: Machine)]) -> [[UInt8]] {
-        let numbers = pairs.map { asker, subject in
-            let number = world.random.next()
-            world.replies[number] = .some(nil)
-            world.post(.gossip(.request(.reportStatus, to: subject.nodeID, number: number)), to: asker)
-            return number
+    private func reports(_ pairs: [(asker: Machine, subject: Machine)]) -> [MachineReport] {
+        var reports: [Int: MachineReport] = [:]
+        for (index, pair) in pairs.enumerated() {
+            let request = FleetRequest(node: pair.subject.name)
+            world.run({ try StatusOperations(view: $0).fleet(request) }, on: pair.asker) {
+                reports[index] = try? $0.get().first(where: \.answered)
+            }
         }
         world.run(for: .seconds(4))
-        defer { world.replies = [:] }
-        return zip(pairs, numbers).compactMap { pair, number in
-            if case .answered(.status(let bytes, _))?? = world.replies[number] { return bytes }
+        return pairs.enumerated().compactMap { index, pair in
+            if let report = reports[index] { return report }
             world.network.violate("\(pair.asker.name) has got no report of \(pair.subject.name)")
             return nil
         }
     }
 
     private func checkNewProblem(of site: Machine) {
+        var problems: [Problem]? { reports([(world.machines[0], site)]).first?.ownProblems }
+        if problems != [] { world.network.violate("a healthy site reports a problem") }
         site.hasProblem = true
         world.run(for: .seconds(12))
-        if reports([(world.machines[0], site)]) != [site.reportBytes] { world.network.violate("a new problem is late") }
+        if problems?.isEmpty != false { world.network.violate("a new problem is late") }
     }
 
     /// Afterwards the path rests for longer than it would otherwise stay open.

@@ -1,33 +1,33 @@
 internal import Addressing
+internal import ControlAPI
 internal import DataPath
 internal import Dataplane
 internal import Gossip
+internal import Health
+internal import Keys
 internal import LeaseLedger
+internal import LeaseStore
+internal import Names
 internal import Netlink
+internal import Node
 internal import Paths
 internal import Routing
+internal import Settings
 internal import Simulation
 internal import Synchronization
 
-/// Whole nodes on virtual time. It carries out the effects of `Gossip` and `Routing` as the daemon does, and charges each
-/// machine's processor for them.
+/// Whole nodes on virtual time. It takes the place of `Daemon`: it carries out each `Node`'s effects on a simulated
+/// machine, and charges that machine's processor for them.
 final class World {
-    enum Input {
-        case gossip(GossipInput)
-        case routing(Routing.Input)
+    enum Event {
+        case input(Node.Input)
+        case datagram(OpenedDatagram)
         /// The worker's part of a reconciliation.
-        case reconcile(Goal)
-        case commit(OwnCommit)
-        /// The kernel reports another address.
-        case addressChanged
-        case audit
-        /// A metered machine looks for its own problems.
-        case selfCheck
-    }
-
-    private enum Event {
-        case input(Input)
-        case datagram(IncomingDatagram)
+        case reconcile(Goal, isHandOver: Bool)
+        /// The disk has got to this write.
+        case write(Node.Write)
+        /// A round of the names' thread, perhaps with a new situation.
+        case names(NameSituation?)
         /// The processor is free again, or a deadline is due.
         case wake
     }
@@ -43,8 +43,6 @@ final class World {
     }
 
     private(set) var now = Instant.zero
-    var random: SplitMix64
-    let settings: NetworkSettings
     let mutant: PathMutant?
     let network: PacketNetwork
     private(set) var machines: [Machine] = []
@@ -61,20 +59,36 @@ final class World {
     /// How often any machine was suspected.
     private(set) var suspicions = 0
 
-    /// How the requests that an experiment has posted have ended, by their numbers.
-    var replies: [UInt64: PeerReply?] = [:]
+    /// Called at the moment at which a machine writes another subnet to subnet.env.
+    var onLease: (Machine) -> Void = { _ in }
 
+    private var random: SplitMix64
+    private let configuration: FeltdConfiguration
+    private let keyRing: KeyRingFile
     private var queue = EventQueue<(machine: Machine, process: Machine.Process, event: Event)>()
+    /// The clients that wait for the reply to a command, by its number.
+    private var clients: [UInt64: (Result<any Sendable, any Error>) -> Void] = [:]
+    private var lastClient: UInt64 = 0
 
+    static let diskFull = "database or disk is full"
     /// The most datagrams in a socket's buffer, and in one batch.
     private static let socketBuffer = 256
     private static let batch = 64
 
-    init(settings: NetworkSettings, mutant: PathMutant?, seed: UInt64) {
-        self.settings = settings
+    /// - Parameter isAutomatic: whether the backend is auto. Otherwise it is VXLAN.
+    init(isAutomatic: Bool, mutant: PathMutant?, seed: UInt64) throws {
+        var configuration = try FeltdConfiguration(
+            flags: [.stateDir: ["/nonexistent"]], environment: [:], hostName: nil)
+        configuration.request.backend = .vxlan
+        configuration.request.isAutomatic = isAutomatic
+        configuration.joins = [.host(try HostPort(parsing: "first.example"))]
+        self.configuration = configuration
         self.mutant = mutant
         random = SplitMix64(seed: seed)
-        network = PacketNetwork(overlay: settings.pool.network, mutant: mutant, seed: random.next())
+        keyRing = KeyRingFile(
+            clusterID: Machine.clusterID, state: KeyRingState(KeyRing(sealing: .drawn(from: &random))))
+        network = PacketNetwork(
+            overlay: try configuration.request.resolved().pool.network, mutant: mutant, seed: random.next())
     }
 
     // MARK: Machines
@@ -83,32 +97,65 @@ final class World {
         let nodeID = NodeID(bits: UInt128(random.next()) << 64 | UInt128(random.next()))
         let machine = Machine(
             index: network.hosts.count, nodeID: nodeID, site: site, address: site.freeAddress(from: number))
+        machine.disk.edit { $0.keyRing = keyRing }
+        machine.disk.ignoresSyncs = mutant == .ignoresSyncs
         machines.append(machine)
         network.add(machine)
         return machine
     }
 
-    /// Starts feltd on a machine. All machines join the first machine.
+    /// Starts feltd on a machine. All machines have the same key, and join the first machine.
     func start(_ machine: Machine) {
         guard machine.process == nil else { return }
-        machine.launch(settings, hasSeeds: machine !== machines.first, using: &random, at: now)
-        post(.gossip(.addresses([LocalAddress(machine.address, prefixLength: Site.prefixLength)])), to: machine)
-        post(.gossip(.start), to: machine)
-        post(.routing(.kernel(.networkChanged)), to: machine)
-        post(.audit, to: machine, after: .seconds(30))
-        if machine.isMetered { post(.selfCheck, to: machine, after: .seconds(1)) }
+        var configuration = configuration
+        if machine === machines.first { configuration.joins = [] }
+        do { try machine.launch(configuration, using: &random, at: now) } catch {
+            network.violate("feltd does not start on \(machine.name): \(error)")
+        }
+        post(.start, to: machine)
     }
 
-    /// SIGTERM.
+    /// SIGTERM. Returns when feltd has ended.
     func stop(_ machine: Machine) {
-        guard let process = machine.process else { return }
-        feed(.stop, to: machine, process)
-        feed(.leave, to: machine, process)
+        post(.stop, to: machine)
+        let deadline = now + .seconds(90)
+        while machine.process != nil, now < deadline { run(for: .milliseconds(5)) }
+        if machine.process != nil { network.violate("feltd does not stop on \(machine.name)") }
         machine.kill()
     }
 
-    func post(_ input: Input, to machine: Machine, after delay: Duration = .zero) {
-        if let process = machine.process { queue.add((machine, process, .input(input)), at: now + delay) }
+    func powerOff(_ machine: Machine) {
+        machine.cutPower(at: now)
+        network.setCarrier(of: machine, to: false)
+    }
+
+    func powerOn(_ machine: Machine) {
+        network.setCarrier(of: machine, to: true)
+        start(machine)
+    }
+
+    /// Runs an operator's command.
+    /// - Parameter client: called at the moment of the reply. If feltd ends before, it is never called.
+    func run<Reply>(
+        _ command: @escaping Decision<Reply>.Step, on machine: Machine,
+        client: @escaping (Result<Reply, any Error>) -> Void
+    ) {
+        lastClient += 1
+        clients[lastClient] = { result in
+            client(result.flatMap { ($0 as? Reply).map { .success($0) } ?? .failure(ControlError(.failed, "\($0)")) })
+        }
+        post(.command({ try command($0).erased }, number: lastClient), to: machine)
+    }
+
+    /// Tells feltd that the machine's containers have changed.
+    func containersChanged(on machine: Machine) { post(.names(nil), to: machine, after: .milliseconds(20)) }
+
+    func post(_ input: Node.Input, to machine: Machine, after delay: Duration = .zero) {
+        post(.input(input), to: machine, after: delay)
+    }
+
+    private func post(_ event: Event, to machine: Machine, after delay: Duration) {
+        if let process = machine.process { queue.add((machine, process, event), at: now + delay) }
     }
 
     // MARK: Time
@@ -126,10 +173,10 @@ final class World {
             }
             guard machine.process === process else { continue }
             switch event {
-            case .input(let input): process.inputs.append(input)
             case .datagram(let datagram):
                 if process.datagrams.count < Self.socketBuffer { process.datagrams.append(datagram) }
             case .wake: if process.scheduledAt == time { process.scheduledAt = nil }
+            default: process.pending.append(event)
             }
             if machine.busyUntil <= now { work(on: machine, process) }
             schedule(machine, process)
@@ -141,7 +188,6 @@ final class World {
 
     private func collectArrivals() {
         for (machine, arrival) in network.takeArrivals() {
-            guard let process = machine.process else { continue }
             let event: Event =
                 switch arrival {
                 case .datagram(let datagram): .datagram(datagram)
@@ -149,13 +195,13 @@ final class World {
                 case .input(let input): .input(.routing(input))
                 }
             // A fixed delay keeps the kernel's notifications in their order.
-            queue.add((machine, process, event), at: now + .microseconds(500))
+            post(event, to: machine, after: .microseconds(500))
         }
     }
 
     private func schedule(_ machine: Machine, _ process: Machine.Process) {
-        let isWaiting = !process.inputs.isEmpty || !process.datagrams.isEmpty
-        let deadlines = [isWaiting ? now : nil, process.gossip.nextDeadline, process.routing.nextDeadline]
+        let isWaiting = !process.pending.isEmpty || !process.datagrams.isEmpty
+        let deadlines = [isWaiting ? now : nil, process.node.nextDeadline, process.names?.nextDeadline]
         guard let due = deadlines.compactMap(\.self).min() else { return }
         // A deadline that stays in the past would stop the time.
         let time = max(due, machine.busyUntil, now + .microseconds(1))
@@ -170,13 +216,14 @@ final class World {
             let batch = Array(process.datagrams.prefix(Self.batch))
             process.datagrams.removeFirst(batch.count)
             charge(Cost.datagram * batch.count, to: machine)
-            feed(.datagrams(batch), to: machine, process)
+            let opened = batch.filter { process.keys.contains($0.key) }
+            if !opened.isEmpty { feed(.datagrams(opened), to: machine, process) }
         }
-        let inputs = process.inputs
-        process.inputs = []
-        for input in inputs { handle(input, on: machine, process) }
-        if let due = process.routing.nextDeadline, due <= now { feed(Routing.Input.tick, to: machine, process) }
-        if let due = process.gossip.nextDeadline, due <= now { feed(GossipInput.tick, to: machine, process) }
+        let events = process.pending
+        process.pending = []
+        for event in events where machine.process === process { handle(event, on: machine, process) }
+        if let due = process.node.nextDeadline, due <= now { feed(.tick, to: machine, process) }
+        if let due = process.names?.nextDeadline, due <= now { handle(.names(nil), on: machine, process) }
         charge(Cost.signature * machine.meter.signatures.exchange(0, ordering: .relaxed), to: machine)
     }
 
@@ -185,58 +232,42 @@ final class World {
         machine.busyUntil = max(machine.busyUntil, now) + cost * slowness
     }
 
-    // MARK: The daemon's part
+    // MARK: Inputs
 
-    private func handle(_ input: Input, on machine: Machine, _ process: Machine.Process) {
-        switch input {
-        case .gossip(let input): feed(input, to: machine, process)
-        case .routing(let input): feed(input, to: machine, process)
-        case .reconcile(let goal):
+    private func handle(_ event: Event, on machine: Machine, _ process: Machine.Process) {
+        switch event {
+        case .input(let input): feed(input, to: machine, process)
+        case .reconcile(let goal, let isHandOver):
             charge(Cost.reconciliation + Cost.peer * goal.input.peers.count, to: machine)
             let outcome = machine.kernel.apply(goal, isFirst: process.routing.reconciler.report == nil, at: now)
-            feed(.kernel(.reconciled(outcome, mayHaveMissed: false)), to: machine, process)
-        case .commit(let commit):
-            machine.disk.own = commit
-            machine.disk.reserved = max(machine.disk.reserved, commit.reserved)
-            feed(.ledger(.committed(commit.record.version)), to: machine, process)
-        case .addressChanged:
-            feed(.addresses([LocalAddress(machine.address, prefixLength: Site.prefixLength)]), to: machine, process)
-            publishAddresses(of: machine, process)
-            feed(.kernel(.networkChanged), to: machine, process)
-        case .audit:
-            feed(.audit(hasSilentFirewall: false), to: machine, process)
-            post(.audit, to: machine, after: .seconds(30))
-        case .selfCheck:
-            feed(.report(machine.report), to: machine, process)
-            post(.selfCheck, to: machine, after: .seconds(10))
+            let reconciled = Node.Input.routing(.kernel(.reconciled(outcome, mayHaveMissed: false)))
+            feed(isHandOver ? .handedOver(problem: nil) : reconciled, to: machine, process)
+        case .write(let write): feed(result(of: write, on: machine, process), to: machine, process)
+        case .names(let situation):
+            let round = process.names?.run(
+                situation, containers: machine.containers, archived: machine.disk.contents.names, at: now)
+            if let snapshot = round?.snapshot, !machine.disk.isFull { machine.disk.edit { $0.names = snapshot } }
+            let keepsOldList = mutant == .keepsOldNames && now > .zero + .seconds(20)
+            if let list = round?.list, !keepsOldList { feed(.gossip(.publish(.names, list)), to: machine, process) }
+        case .datagram, .wake: break
         }
     }
 
-    private func publishAddresses(of machine: Machine, _ process: Machine.Process) {
-        guard let backend = process.gossip.ledger?.own.backend, let first = machine.endpoints.first else { return }
-        let located = LedgerInput.located(
-            endpoint: first, publicIP: first.address, backend: backend, others: machine.endpoints)
-        feed(.ledger(located), to: machine, process)
+    private func feed(_ input: Node.Input, to machine: Machine, _ process: Machine.Process) {
+        var inputs = [input]
+        while !inputs.isEmpty, machine.process === process {
+            let input = inputs.removeFirst()
+            if case .routing(.link) = input, ignoresLinks { continue }
+            charge(Cost.input, to: machine)
+            let effects = process.node.handle(input, at: now)
+            checkGoal(of: machine, process)
+            inputs += effects.compactMap { carryOut($0, on: machine, process) }
+        }
     }
 
-    private func feed(_ input: GossipInput, to machine: Machine, _ process: Machine.Process) {
-        if mutant == .ignoresVerdicts, case .avoidPaths = input { return }
-        charge(Cost.input, to: machine)
-        let effects = process.gossip.handle(input, at: now)
-        let routed = process.routing.handle(.gossip(effects), process.gossip, at: now)
-        checkGoal(of: machine, process)
-        for effect in effects { carryOut(effect, on: machine, process) }
-        for effect in routed { carryOut(effect, on: machine, process) }
-    }
-
-    private func feed(_ input: Routing.Input, to machine: Machine, _ process: Machine.Process) {
-        // feltd follows its link's neighbours only with auto.
-        if case .link = input, !settings.isAutomatic { return }
-        if mutant == .keepsLinkProofs, case .link = input, now >= .zero + .seconds(20) { return }
-        charge(Cost.input, to: machine)
-        let effects = process.routing.handle(input, process.gossip, at: now)
-        checkGoal(of: machine, process)
-        for effect in effects { carryOut(effect, on: machine, process) }
+    /// feltd follows its link's neighbours only with auto.
+    private var ignoresLinks: Bool {
+        !configuration.request.isAutomatic || mutant == .keepsLinkProofs && now >= .zero + .seconds(20)
     }
 
     /// Finds a change that `Routing` has overlooked. The daemon would apply it only at its next audit.
@@ -250,77 +281,180 @@ final class World {
         network.violate("the goal of \(machine.name) is outdated" + (leases.map { ": \($0) instead of \($1)" } ?? ""))
     }
 
-    private func carryOut(_ effect: GossipEffect, on machine: Machine, _ process: Machine.Process) {
+    // MARK: Effects
+
+    /// - Returns: the result, if it is known at once.
+    private func carryOut(_ effect: Node.Effect, on machine: Machine, _ process: Machine.Process) -> Node.Input? {
+        func answer(_ input: Node.Input) { post(input, to: machine, after: .milliseconds(1)) }
+        func send(_ bytes: [UInt8], key: KeyID?, to endpoint: Endpoint) {
+            guard let key = process.keys.first(where: { $0 == key }) ?? process.keys.first else { return }
+            self.send(.gossip(bytes, key: key), from: machine, to: endpoint)
+        }
         switch effect {
-        case .send(let bytes, let endpoint): send(.gossip(bytes), from: machine, to: endpoint)
-        case .keepalive(let endpoint, let beacon): send(.keepalive(beacon), from: machine, to: endpoint)
-        case .commit(let commit): post(.commit(commit), to: machine, after: .milliseconds(2))
-        case .settled(let settings):
-            machine.disk.settings = settings
-            post(.routing(.kernelIsFree), to: machine, after: .milliseconds(1))
-            post(.addressChanged, to: machine)
-        case .resolveSeeds:
-            let seed = machines.first.map { first in
-                Endpoint(
-                    address: first.publicName.flatMap { names[$0] } ?? first.publicAddress ?? first.address,
-                    port: Packet.gossipPort)
+        case .reply(let result, let number): clients.removeValue(forKey: number)?(result)
+        case .job(let job, let ticket): return .jobEnded(ticket: ticket, result(of: job, on: machine))
+        case .publish(let event): note(event, on: machine)
+        case .end(let end): ended(end, on: machine, process)
+
+        case .send(let bytes, let endpoint, let key): send(bytes, key: key, to: endpoint)
+        case .multicast(let bytes, let group, _):
+            for case let other as Machine in machine.site.hosts where other !== machine {
+                if other.process?.groups.contains(group.address) == true { send(bytes, key: nil, to: other.endpoint) }
             }
-            post(.gossip(.seeds([seed].compactMap(\.self))), to: machine, after: .milliseconds(1))
-        case .event(.liveness(let node, .unreachable)):
-            if machines.contains(where: { $0.nodeID == node && $0.process != nil }) { falseFailures += 1 }
-        case .requested(.reportStatus, let number, let node):
-            post(.gossip(.deliver([.answer(.status(machine.reportBytes), number: number)], to: node)), to: machine)
-        case .requestEnded(let number, let reply) where replies[number] != nil: replies[number] = reply
-        case .event(.liveness(_, .suspect)): suspicions += 1
-        case .peersChanged where mutant == .lacksBudgets:
+        case .keepalive(let beacon, let endpoint): self.send(.keepalive(beacon), from: machine, to: endpoint)
+        case .useKeys(let keys): process.use(keys)
+        case .listen(let groups): process.groups = Set(groups.map(\.group))
+        case .resolveSeeds(let seeds): answer(.seedsResolved(seeds.map { ($0, seedEndpoints) }))
+        case .placeProbeSocket(let endpoint, _): process.probeEndpoint = endpoint
+        case .routeFrames(let route, let node, let metering, _):
+            process.frames.setRoute(route, to: node, metering: metering)
+
+        case .write(let write): post(.write(write), to: machine, after: machine.disk.enqueue(at: now))
+        case .reserveNumbers:
+            guard !machine.disk.isFull else { return .numbersNotReserved(problem: Self.diskFull) }
+            machine.kill()
+            start(machine)
+        case .readKeyFile: return .keyFile(nil)
+
+        case .machine(let effect): return carryOut(effect, on: machine, process).map { .routing($0) }
+        case .checkConflicts(let settings, _): answer(.settingsFit(settings))
+        case .reconcile(let work): post(.reconcile(work.goal, isHandOver: false), to: machine, after: .milliseconds(1))
+        case .handOver(let work): post(.reconcile(work.goal, isHandOver: true), to: machine, after: .milliseconds(1))
+        case .keepRules(let plan, _):
+            charge(Cost.process, to: machine)
+            machine.kernel.firewall = plan
+            answer(.routing(.kernel(.rulesKept(FirewallReport(plan, .success(true))))))
+        case .readPathEnd(let query):
+            let route = query.subnet.map { machine.kernel.route(to: .v4($0.base.advanced(by: 2))) }
+            let end = PathEnd(lacksRoute: route.map { $0?.interfaceIndex ?? 0 } == 0, received: machine.kernel.received)
+            answer(.routing(.pathEnd(query, end, socket: machine.kernel.ownSubnet == nil ? .missing : .open)))
+        case .searchContainers(let subnet, _):
+            answer(.containersSearched(in: subnet, found: machine.containers.first { subnet.contains($0.key) }?.value))
+        case .beginAudit: return .audit(hasSilentFirewall: false)
+        case .publishLease(let lease):
+            if machine.lease != lease.subnet {
+                machine.lease = lease.subnet
+                onLease(machine)
+            }
+            return .routing(.kernel(.leasePublished(lease.subnet, problem: nil)))
+        case .withdrawLease:
+            machine.lease = nil
+            return .routing(.kernel(.leasePublished(nil, problem: nil)))
+
+        case .restoreNames:
+            let (saved, archive) = (machine.savedNames, machine.disk.contents.names)
+            process.names = NameThread(
+                own: machine.nodeID, saved: saved ?? archive, hasArchive: archive != nil, at: now)
+            for list in saved?.lists ?? [] { answer(.gossip(.document(list))) }
+            answer(.namesRestored(hasLists: saved?.lists.isEmpty == false, archived: archive?.lists ?? []))
+        case .updateNames(let situation): post(.names(situation), to: machine, after: .milliseconds(1))
+        case .addNames(let lists):
+            for list in lists { answer(.gossip(.document(list))) }
+            answer(.namesAdded)
+
+        // The model has no spare ports, guests, other firewalls or damaged records.
+        case .log, .ready, .sendFromPort, .useAddresses, .countOnUplink, .verify, .readGuests, .eraseInvitation,
+            .checkInterfaces, .reviewFlows, .watchDevices, .findListeners, .readConnections, .readPacketCounters:
+            break
+        }
+        return nil
+    }
+
+    /// - Returns: the result, if it is known at once.
+    private func carryOut(_ effect: Routing.MachineEffect, on machine: Machine, _ process: Machine.Process)
+        -> Routing.Input?
+    {
+        func answer(_ input: Routing.Input) { post(.routing(input), to: machine, after: .milliseconds(1)) }
+        switch effect {
+        case .readAttachment(_, let destinations):
+            answer(.attachment(.success(machine.attachment), destinations: destinations))
+        case .readLink: return .link([machine.link])
+        case .sendProbe(let probe, let endpoint):
+            guard let source = process.probeEndpoint else { break }
+            var packet = Packet(source: source, destination: endpoint, payload: .probe(probe))
+            packet.typeOfService = probe.lane?.typeOfService ?? 0
+            charge(Cost.datagram, to: machine)
+            network.send(packet, from: machine)
+        case .sendKernelProbe(let probe, let source, let device):
+            charge(Cost.datagram * 2, to: machine)
+            network.send(
+                packet(for: probe, from: source), from: machine, through: device.flatMap(Kernel.Interface.init))
+        case .openFrameSocket: return .frameSocket(port: process.framePort)
+        case .readCounters: answer(.counters(machine.kernel.sessions.mapValues(\.counters)))
+        case .resolve(let name, let node):
+            let found = machine.hasCarrier && machine.site.router.hasUplink ? names[name] : nil
+            answer(.resolved(node, [found].compactMap(\.self)))
+        case .forgetNeighbours, .confirmNeighbours, .forgetSource, .readSession, .restartHandshake: break
+        }
+        return nil
+    }
+
+    private func result(of job: MachineJob, on machine: Machine) -> Result<MachineJob.Outcome, any Error> {
+        switch job {
+        case .takeReadings: return .success(.readings(ClusterView.Readings()))
+        case .inspect(let inspection):
+            var findings = MachineJob.Findings()
+            findings.facts = inspection.known
+            findings.facts.isDiskReadOnly = machine.hasProblem
+            return .success(.findings(findings))
+        case .countContainers(let subnet, _):
+            return .success(.containers(machine.containers.keys.count { subnet.contains($0) }))
+        default: return .failure(ControlError(.failed, "the model cannot do this: \(job)"))
+        }
+    }
+
+    private func result(of write: Node.Write, on machine: Machine, _ process: Machine.Process) -> Node.Input {
+        let isOfDatabase =
+            switch write.content {
+            case .own, .batch, .settings, .flannelLeases: true
+            case .keys, .roster, .paths, .devices: false
+            }
+        guard !machine.disk.isFull else {
+            if isOfDatabase { process.unwritten.append(write.content) }
+            return .written(write, problem: Self.diskFull)
+        }
+        let earlier = isOfDatabase ? process.unwritten : []
+        if isOfDatabase { process.unwritten = [] }
+        for content in earlier + [write.content] { machine.disk.write(content, of: Machine.clusterID, at: now) }
+        if let claim = machine.disk.contents.state.own?.claim { machine.claimedSubnets.insert(claim.subnet) }
+        return .written(write, problem: nil, wasBehind: !earlier.isEmpty)
+    }
+
+    private func note(_ event: EventInfo, on machine: Machine) {
+        if event.kind == .memberSuspect { suspicions += 1 }
+        if event.kind == .memberUnreachable, let node = event.nodeID.flatMap({ NodeID(hexadecimal: $0.rawValue) }),
+            machines.contains(where: { $0.nodeID == node && $0.process != nil })
+        {
+            falseFailures += 1
+        }
+        if mutant == .lacksBudgets {
             charge(Cost.process, to: machine)
             post(.routing(.testPaths), to: machine)
-        default: break
+        }
+    }
+
+    private func ended(_ end: Node.End, on machine: Machine, _ process: Machine.Process) {
+        if case .stopped = end {
+            if let snapshot = process.names?.lastSnapshot, !machine.disk.isFull {
+                machine.disk.edit { $0.names = snapshot }
+            }
+        } else {
+            network.violate("feltd has ended on \(machine.name): \(end)")
+        }
+        machine.kill()
+    }
+
+    private var seedEndpoints: [Endpoint] {
+        machines.prefix(1).map { first in
+            Endpoint(
+                address: first.publicName.flatMap { names[$0] } ?? first.publicAddress ?? first.address,
+                port: Packet.gossipPort)
         }
     }
 
     private func send(_ payload: Packet.Payload, from machine: Machine, to endpoint: Endpoint) {
         charge(Cost.datagram, to: machine)
         network.send(Packet(source: machine.endpoint, destination: endpoint, payload: payload), from: machine)
-    }
-
-    private func carryOut(_ effect: Routing.Effect, on machine: Machine, _ process: Machine.Process) {
-        func answer(_ input: Routing.Input) { post(.routing(input), to: machine, after: .milliseconds(1)) }
-        switch effect {
-        case .gossip(let input): feed(input, to: machine, process)
-        case .kernel(let effect): carryOut(effect, on: machine, process)
-        case .machine(.readAttachment(_, let destinations)):
-            answer(.attachment(.success(NetworkAttachment(only: machine.underlay)), destinations: destinations))
-        case .machine(.readLink): feed(.link([machine.link]), to: machine, process)
-        case .readPathEnd(let query):
-            let route = query.subnet.map { machine.kernel.route(to: .v4($0.base.advanced(by: 2))) }
-            let end = PathEnd(lacksRoute: route.map { $0?.interfaceIndex ?? 0 } == 0, received: machine.kernel.received)
-            answer(.pathEnd(query, end, socket: machine.kernel.ownSubnet == nil ? .missing : .open))
-        case .machine(.sendProbe(let probe, let endpoint)):
-            guard let source = process.routing.probeEndpoint else { return }
-            var packet = Packet(source: source, destination: endpoint, payload: .probe(probe))
-            packet.typeOfService = probe.lane?.typeOfService ?? 0
-            charge(Cost.datagram, to: machine)
-            network.send(packet, from: machine)
-        case .machine(.sendKernelProbe(let probe, let source, let device)):
-            charge(Cost.datagram * 2, to: machine)
-            network.send(
-                packet(for: probe, from: source), from: machine, through: device.flatMap(Kernel.Interface.init))
-        case .machine(.openFrameSocket): feed(.frameSocket(port: process.framePort), to: machine, process)
-        case .routeFrames(let route, let node, let metering):
-            process.frames.setRoute(route, to: node, metering: metering)
-        case .machine(.readCounters): answer(.counters(machine.kernel.sessions.mapValues(\.counters)))
-        case .machine(.resolve(let name, let node)):
-            let found = machine.hasCarrier && machine.site.router.hasUplink ? names[name] : nil
-            answer(.resolved(node, [found].compactMap(\.self)))
-        case .publishAddress(let address):
-            machine.publicAddress = address
-            publishAddresses(of: machine, process)
-        case .storePaths(let paths): machine.disk.paths = paths
-        case .machine, .checkInterfaces, .placeProbeSocket, .guestsChanged, .storeDevices, .rosterInForce,
-            .storeFlannelLeases, .notify:
-            break
-        }
     }
 
     private func packet(for probe: KernelProbe, from source: AnyIPAddress) -> Packet {
@@ -336,20 +470,10 @@ final class World {
         }
         return packet
     }
+}
 
-    private func carryOut(_ effect: Reconciler.Effect, on machine: Machine, _ process: Machine.Process) {
-        func answer(_ input: Reconciler.Input) { post(.routing(.kernel(input)), to: machine, after: .milliseconds(1)) }
-        switch effect {
-        case .reconcile:
-            if let goal = process.routing.goal { post(.reconcile(goal), to: machine, after: .milliseconds(1)) }
-        case .keepRules(let plan):
-            charge(Cost.process, to: machine)
-            machine.kernel.firewall = plan
-            answer(.rulesKept(FirewallReport(plan, .success(true))))
-        case .searchContainers: answer(.containersSearched)
-        case .publishLease(let subnet, _): answer(.leasePublished(subnet, problem: nil))
-        case .withdrawLease: answer(.leasePublished(nil, problem: nil))
-        case .selectUnderlay, .useUnderlay, .ready, .notify: break
-        }
+extension ClusterKey {
+    static func drawn(from random: inout SplitMix64) -> ClusterKey {
+        ClusterKey(bytes: ModelCryptography.seed(random.next())) ?? ClusterKey()
     }
 }

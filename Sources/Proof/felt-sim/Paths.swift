@@ -36,7 +36,8 @@ struct Paths: ParsableCommand {
             slowest = max(slowest, result.recovery)
             guard !result.violations.isEmpty else { continue }
             failed += 1
-            print("felt-sim paths --scenario \(scenario.rawValue) --seed \(seed)\(metered ? " --metered" : "")")
+            let options = "--scenario \(scenario.rawValue) --seed \(seed)\(metered ? " --metered" : "")"
+            print("SWIFT_DETERMINISTIC_HASHING=1 felt-sim paths \(options)")
             for violation in result.violations { print("  \(violation)") }
         }
         print(

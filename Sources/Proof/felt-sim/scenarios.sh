@@ -4,6 +4,8 @@ set -euo pipefail
 program=$1
 size=$2
 failed=0
+# A whole node walks through sets, so their order is part of a run.
+export SWIFT_DETERMINISTIC_HASHING=1
 
 play() {
     "$program" run "$@" || failed=1
@@ -28,6 +30,8 @@ if [ "$size" = quick ]; then
     "$program" paths --scenario mixed --runs 20 || failed=1
     "$program" paths --scenario mixed --runs 2 --check-goals || failed=1
     "$program" paths --scenario metered-failover --check-goals || failed=1
+    "$program" paths --scenario power-cuts --seed 2 --runs 24 || failed=1
+    "$program" paths --scenario managed-power-cuts --seed 2 --runs 12 || failed=1
     "$program" paths --mutants || failed=1
     for scenario in $scenarios; do play --scenario "$scenario" --nodes 16 --seed 1 --loss 0.05 --nat 0.5 --metered 0.4; done
     for seed in 1 2; do play --scenario routers --nodes 10 --seed $seed --minutes 10 --loss 0.02 --metered 0.5; done
@@ -41,6 +45,8 @@ else
     # About 25 minutes of one processor. The cost of a run grows with the square of its nodes, and more behind NAT.
     "$program" paths --runs 2 --seed "$random" || failed=1
     "$program" paths --scenario mixed --runs 60 --seed "$random" || failed=1
+    "$program" paths --scenario power-cuts --runs 60 --seed "$random" || failed=1
+    "$program" paths --scenario managed-power-cuts --runs 40 --seed "$random" || failed=1
     "$program" paths --check-goals || failed=1
     "$program" paths --scenario mixed --runs 4 --seed "$random" --check-goals || failed=1
     "$program" paths --seed "$random" --metered || failed=1

@@ -72,6 +72,20 @@ extension Integration {
             try await lab.waitKeys(lab.nodes, sealing: new, holding: [new])
         }
 
+        @Test func `a machine at the address of a member that missed a rotation gets no warning`() async throws {
+            let lab = try Lab(nodes: 2)
+            try await lab.bringUpByToken()
+            let (here, reinstalled) = (lab.nodes[0], lab.nodes[1])
+            try reinstalled.stop()
+            try reinstalled.wipe()
+            try here.leasectl.must("key", "use", here.leasectl.addKey().id)
+            reinstalled.options.join = try here.leasectl.must("token").lines
+            try await reinstalled.bringUp()
+            // The previous identity is sent the ring 5 s and 15 s after the rotation.
+            try await Task.sleep(for: .seconds(16))
+            #expect(!reinstalled.log.contains("keys-unreadable"))
+        }
+
         @Test func `a node that was given another key while it was isolated joins once it uses the cluster's key`()
             async throws
         {

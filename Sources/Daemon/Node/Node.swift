@@ -462,7 +462,10 @@ package struct Node: Sendable {
     private mutating func mergeKeys(_ sealed: [UInt8], from sender: NodeID) {
         guard !gossip.isManaged else { return }
         guard let ring = setup.cryptography?.open(sealed), let theirs = try? KeyRingState(encoded: ring) else {
-            return report { $0.messages(aboutUnreadableKeysOf: sender) }
+            // The ring may be meant for a member that is down, and whose address this machine has now.
+            let hasSameKeys = gossip.keyPeer(sender).map(keyTracker.lacksKeys) == false
+            if !hasSameKeys { report { $0.messages(aboutUnreadableKeysOf: sender) } }
+            return
         }
         feedKeyTracker(.received(theirs, from: sender))
     }

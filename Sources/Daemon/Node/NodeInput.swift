@@ -29,7 +29,7 @@ extension Node {
 
         // The disk
         /// `problem`: nil if the write is durable. `wasBehind`: it has also made up for writes that had failed.
-        case written(Write, problem: String?, wasBehind: Bool = false)
+        indirect case written(Write, problem: String?, wasBehind: Bool = false)
         /// The result of `reserveNumbers`.
         case numbersNotReserved(problem: String)
         /// The result of `verify`: these records do not match their signatures.
@@ -63,7 +63,7 @@ extension Node {
     }
 
     /// Carry effects out in their order. Results that are known at once become inputs after the last effect, again in
-    /// their order.
+    /// their order. Large cases are indirect, because each element of an array has the size of the largest.
     package enum Effect: Sendable {
         case reply(Result<any Sendable, any Error>, number: UInt64)
         case job(MachineJob, ticket: UInt64)
@@ -98,7 +98,7 @@ extension Node {
 
         // The disk
         /// Writes are done one after the other.
-        case write(Write)
+        indirect case write(Write)
         /// Try whether the disk accepts this node's numbers now. If it does, start a new node with what it holds.
         case reserveNumbers
         /// Check the signatures of these records, at a low priority.
@@ -114,12 +114,12 @@ extension Node {
         /// Give `settingsFit`, or end feltd if another network or program has what these settings need.
         case checkConflicts(NetworkSettings, Underlay)
         /// Apply the goal, and give `Reconciler.Input.reconciled`.
-        case reconcile(Reconciliation)
+        indirect case reconcile(Reconciliation)
         /// Apply the goal with which the kernel keeps the routers' mappings open while feltd is stopped.
-        case handOver(Reconciliation)
+        indirect case handOver(Reconciliation)
         /// Check the firewall, and give `Reconciler.Input.rulesKept`. `members`: those to admit until the first
         /// reconciliation.
-        case keepRules(FirewallPlan, members: Ingress?)
+        indirect case keepRules(FirewallPlan, members: Ingress?)
         /// See `Routing.Effect.checkInterfaces`.
         case checkInterfaces(reviewsFlows: Bool)
         /// End the connections of bridges that are no longer trusted.

@@ -80,7 +80,7 @@ enum CommandEffect: Sendable {
     /// The result goes into `Answers.isPacketSent`.
     case sendTestPacket(Listener, from: IPv4Address)
     /// The result goes into `Answers.findings`.
-    case inspect(MachineJob.Inspection)
+    indirect case inspect(MachineJob.Inspection)
     /// Read the kernel's counters of dropped connections and of wrong checksums.
     case readCounters
     /// Give this metered node's report to gossip.
@@ -136,5 +136,5 @@ struct Answers: Sendable {
     var ownAddresses: [AnyIPAddress] = []
     var guests = (before: Guests(), after: Guests())
     var isPacketSent = false
-    var findings = MachineJob.Findings()
+    var findings: MachineJob.Findings?
 }

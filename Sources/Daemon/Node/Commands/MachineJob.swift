@@ -10,7 +10,7 @@ package import Routing
 /// Work on the machine for which a command waits. Each job has the `Outcome` of the same place in the list.
 package enum MachineJob: Sendable {
     case takeReadings
-    case inspect(Inspection)
+    indirect case inspect(Inspection)
     case countContainers(in: IPv4Block, besidesDevice: String)
     case findLink(to: IPv4Address, outside: IPv4Block)
     /// Find the guests' addresses in this subnet that containers already use.
@@ -46,7 +46,7 @@ package enum MachineJob: Sendable {
     }
 
     package struct Findings: Sendable {
-        package var facts = MachineFacts()
+        @Indirect package var facts = MachineFacts()
         /// What is wrong in the service's files since the start.
         package var edits: [StatusInfo.Note] = []
         /// The current keys of --key-file. Nil if they were not read.

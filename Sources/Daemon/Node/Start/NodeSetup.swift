@@ -25,11 +25,11 @@ package struct NodeSetup: Sendable {
         }
     }
 
-    package let configuration: FeltdConfiguration
-    let encryption: EncryptionPolicy
+    @Indirect package private(set) var configuration: FeltdConfiguration
+    @Indirect private(set) var encryption: EncryptionPolicy
     package let clusterID: UInt64
     /// The node's record until the ledger starts.
-    package let firstRecord: NodeRecord
+    @Indirect package private(set) var firstRecord: NodeRecord
     /// The VXLAN device's address, unless another node turns out to have the same one.
     package let vtepMAC: MACAddress
     /// The cryptography for the roster, and for the keys that peers pass on. Nil for an insecure cluster.
@@ -47,11 +47,11 @@ package struct NodeSetup: Sendable {
         _ configuration: FeltdConfiguration, encryption: EncryptionPolicy, clusterID: UInt64, firstRecord: NodeRecord,
         vtepMAC: MACAddress
     ) {
+        self.clusterID = clusterID
+        self.vtepMAC = vtepMAC
         self.configuration = configuration
         self.encryption = encryption
-        self.clusterID = clusterID
         self.firstRecord = firstRecord
-        self.vtepMAC = vtepMAC
     }
 
     /// The address given with --public-ip. If that is a DNS name, the address it last resolved to.

@@ -23,7 +23,7 @@ package struct StatusOperations: Sendable {
 
     package func status() -> Decision<StatusInfo> {
         Decision(effects: [.inspect(view.inspection), .readCounters]) { view in
-            let status = view.status(with: view.answers.findings)
+            let status = view.status(with: view.answers.findings ?? MachineJob.Findings())
             // Gossip decides when a metered node's contact gets the report.
             let offersReport = view.setup.firstRecord.isMetered && !view.isStopping
             return Decision(status, effects: offersReport ? [.offerReport(view.report(of: status).asOwnReport)] : [])

@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""Compares two builds in one cluster of 64: the processor time of idle daemons, and reboots in turns.
+"""Compares two builds in one cluster of 64: the processor time of idle daemons and of changes, and reboots in turns.
 
 A shared host can change its speed by half between two rounds of bench.py. Here it changes for both builds at once.
 Needs root, iproute2 and nftables."""
@@ -9,6 +9,7 @@ import os
 import signal
 import sys
 import tempfile
+from collections.abc import Callable
 from pathlib import Path
 from random import Random
 from statistics import mean, median
@@ -24,6 +25,7 @@ from streams import Felt
 NODES = 64
 SEEDS = 3
 MINUTES = 3
+CHANGES = 50
 REBOOTS = 12
 
 
@@ -42,11 +44,11 @@ class MixedFelt(Felt):
         return list(super().words(node))
 
 
-def idle_minute(cluster: Cluster, felt: MixedFelt) -> list[float]:
-    """Returns the mean processor time of each program's daemons. Seeds are left out, because they do more."""
+def processor_time(cluster: Cluster, felt: MixedFelt, work: Callable[[], None]) -> list[float]:
+    """Returns the mean processor time of each program's daemons during `work`. Seeds do more, and are left out."""
     pids = {node: process.pid for node, process in cluster.running.items() if node > SEEDS}
     before = {node: measures.cpu_with_children(pid) for node, pid in pids.items()}
-    cluster.observer.spend(60)
+    work()
     used = {node: measures.cpu_with_children(pid) - before[node] for node, pid in pids.items()}
     return [mean(used[node] for node in used if felt.program_of[node] == program) for program in felt.programs]
 
@@ -94,7 +96,10 @@ def main() -> None:
             cluster.observer.spend(10)
             print(f"{'ms':32}{'new':>10}{'former':>10}{'ratio':>10}")
             for minute in range(1, MINUTES + 1):
-                report(f"idle processor time, minute {minute}", idle_minute(cluster, felt))
+                idle = processor_time(cluster, felt, lambda: cluster.observer.spend(60))
+                report(f"idle processor time, minute {minute}", idle)
+            busy = processor_time(cluster, felt, lambda: measures.changes(cluster, Results(), CHANGES, Random(1)))
+            report("processor time during changes", busy)
             report(f"a reboot, median of {REBOOTS}", reboots(cluster, felt))
 
 

@@ -1,3 +1,4 @@
+internal import TestNeeds
 import Testing
 
 extension Integration {
@@ -41,6 +42,49 @@ extension Integration {
                 try await waitUntil("the status names the subnet", manager.log) { $0.contains("STATUS=holds 10.") }
                 #expect(fileExists(node.subnetFile))
             }
+        }
+
+        /// Holds the thread that receives datagrams for as long as the file in HANG exists.
+        private static let hang = """
+            #define _GNU_SOURCE
+            #include <dlfcn.h>
+            #include <fcntl.h>
+            #include <stdlib.h>
+            #include <sys/socket.h>
+            #include <unistd.h>
+
+            ssize_t recvmsg(int socket, struct msghdr *message, int flags) {
+                while (access(getenv("HANG"), F_OK) == 0) {
+                    close(creat(getenv("HANGS"), 0600));
+                    usleep(10000);
+                }
+                return ((typeof(recvmsg) *)dlsym(RTLD_NEXT, "recvmsg"))(socket, message, flags);
+            }
+            """
+
+        @Test(.needs(.noSanitizer)) func `signs of life stop while the event loop hangs`() async throws {
+            let lab = try Lab(nodes: 2)
+            let (node, folder) = (lab.nodes[0], lab.nodes[0].folder)
+            try writeText(Self.hang, to: "\(folder)/hang.c")
+            try Command.mustRun(["gcc", "-shared", "-fPIC", "-o", "\(folder)/hang.so", "\(folder)/hang.c"])
+            let manager = try BackgroundProcess(
+                ["socat", "-u", "UNIX-RECV:\(folder)/notify", "-"], log: "\(folder)/told")
+            try await waitUntil("the service manager listens", fileExists("\(folder)/notify")) { $0 }
+            node.options.environment = [
+                "NOTIFY_SOCKET": "\(folder)/notify", "WATCHDOG_USEC": "200000", "LD_PRELOAD": "\(folder)/hang.so",
+                "HANG": "\(folder)/hang", "HANGS": "\(folder)/hangs",
+            ]
+            lab.configure { $0.join = [node.address] }
+            try await lab.nodes.bringUp()
+            var signs: Int { manager.log.ranges(of: "WATCHDOG=1").count }
+            try writeText("", to: "\(folder)/hang")
+            try await waitUntil("the loop hangs", fileExists("\(folder)/hangs")) { $0 }
+            try await Task.sleep(for: .seconds(1))
+            let before = signs
+            try await Task.sleep(for: .seconds(2))
+            #expect(signs == before)
+            try Command.mustRun(["rm", "\(folder)/hang"])
+            try await waitUntil("signs of life return", signs) { $0 > before }
         }
 
         @Test func `all units that the boot waits for have limits, which add up to 30 seconds at most`() throws {

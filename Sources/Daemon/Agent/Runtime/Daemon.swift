@@ -140,10 +140,13 @@ actor Daemon {
             while true {
                 do { try await Task.sleep(for: limit / 2) } catch { return }
                 guard let self else { return }
-                self.context.services.signOfLife()
+                await self.giveSignOfLife()
             }
         }
     }
+
+    /// A task that holds the actor weakly runs on another thread. Only this call shows that the event loop turns.
+    private func giveSignOfLife() { context.services.signOfLife() }
 
     // MARK: Inputs
 

@@ -343,8 +343,8 @@ package struct Node: Sendable {
         case .keyRing(let sealed, let sender): mergeKeys(sealed, from: sender)
         case .welcomed(let node): if let peer = gossip.keyPeer(node) { feedKeyTracker(.welcomed(peer)) }
         case .requested(let request, let number, let peer):
-            guard PeerOperations.answers(request) else { break }
-            commands.add { try PeerOperations(view: $0).answer(request, number: number, to: peer).erased }
+            guard let command = PeerOperations.command(answering: request, number: number, of: peer) else { break }
+            commands.add { try command($0).erased }
         case .requestEnded(let number, let reply):
             commands.note(reply, for: number)
             feedConnections(.requestEnded(number, reply))

@@ -50,7 +50,7 @@ struct Disk {
         change(&synced)
     }
 
-    /// Puts a write behind those that are under way.
+    /// Queues a write behind the unfinished writes.
     /// - Returns: the time until it ends.
     mutating func enqueue(at now: Instant) -> Duration {
         busyUntil = max(busyUntil, now) + delay

@@ -26,7 +26,7 @@ final class PowerCutStory {
     private var violations: [String] = []
     /// What has happened so far, for the report of a violation.
     private var history: [String] = []
-    /// The time since which each answer of a machine has led to another container than the one that it names.
+    /// Since when each of a machine's answers has led to the wrong container.
     private var misleading: [String: Instant] = [:]
     /// The number of commands that have succeeded.
     private var successes = 0

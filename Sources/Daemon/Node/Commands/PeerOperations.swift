@@ -12,33 +12,34 @@ package struct PeerOperations: Sendable {
 
     package init(view: ClusterView) { self.view = view }
 
-    /// Whether the request is for this type. Gossip and `Routing` answer the others.
-    static func answers(_ request: PeerRequest) -> Bool {
-        switch request {
-        case .reportStatus, .countContainers, .sendPacket, .callPort: true
-        case .command, .reportPathEnd, .avoidPath, .keptReport, .keepReport, .permitTest: false
-        }
-    }
-
-    func answer(_ request: PeerRequest, number: UInt64, to peer: NodeID) throws -> Decision<Void> {
+    /// Returns the command that answers a peer. Nil for the requests that gossip or `Routing` answers.
+    static func command(answering request: PeerRequest, number: UInt64, of peer: NodeID) -> Decision<Void>.Step? {
         @Sendable func send(_ answer: PeerAnswer) -> Decision<Void> {
             Decision((), effects: [.answer(answer, number: number, to: peer)])
         }
         // The packet comes from the address of a container on this machine, whether or not one runs there.
-        func call(_ port: UInt16, isTCP: Bool, of target: IPv4Address) -> Decision<Void> {
-            guard let source = view.gossip.ledger?.heldClaim?.subnet.testCaller else { return Decision(()) }
-            let packet = CommandEffect.sendTestPacket(Listener(address: target, port: port, isTCP: isTCP), from: source)
-            return Decision(effects: [packet]) { send(.count($0.answers.isPacketSent ? 1 : 0)) }
+        func call(_ port: UInt16, isTCP: Bool, of target: IPv4Address) -> Decision<Void>.Step {
+            { view in
+                guard let source = view.gossip.ledger?.heldClaim?.subnet.testCaller else { return Decision(()) }
+                let listener = Listener(address: target, port: port, isTCP: isTCP)
+                return Decision(effects: [.sendTestPacket(listener, from: source)]) {
+                    send(.count($0.answers.isPacketSent ? 1 : 0))
+                }
+            }
         }
         switch request {
-        case .reportStatus: return StatusOperations(view: view).report().then { bytes, _ in send(.status(bytes)) }
+        case .reportStatus: return { StatusOperations(view: $0).report().then { bytes, _ in send(.status(bytes)) } }
         case .countContainers(let subnet):
-            let place = NodeSubnet(node: view.nodeID, subnet: subnet)
-            guard case .counted(let count) = view.answers.containers[place] else { throw Question.containers([place]) }
-            return send(.count(UInt32(clamping: count)))
+            return { view in
+                let place = NodeSubnet(node: view.nodeID, subnet: subnet)
+                guard case .counted(let count) = view.answers.containers[place] else {
+                    throw Question.containers([place])
+                }
+                return send(.count(UInt32(clamping: count)))
+            }
         case .sendPacket(let target): return call(TestTraffic.port, isTCP: false, of: target)
         case .callPort(let port, let isTCP, let target): return call(port, isTCP: isTCP, of: target)
-        default: return Decision(())
+        case .command, .reportPathEnd, .avoidPath, .keptReport, .keepReport, .permitTest: return nil
         }
     }
 

@@ -41,7 +41,7 @@ struct KeyTracker: Sendable {
         case received(KeyRingState, from: NodeID)
         case saved(KeyRingFile)
         case saveFailed
-        /// `down`: the other peers, except those that are no longer members.
+        /// `down`: the members that are not live.
         case tick(live: [Peer], down: [Peer] = [])
     }
 

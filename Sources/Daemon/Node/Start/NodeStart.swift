@@ -40,7 +40,7 @@ package struct NodeStart: Sendable {
     package var isManaged: Bool { keyRing?.access != nil }
     package var ties: ClusterTies { ClusterTies(state, keys: keyRing) }
 
-    /// The agreed settings from the store. If there are none, those that the operator asks for.
+    /// The agreed settings from the store, or else the operator's request.
     package func settingsOffer() throws(StartFailure) -> SettingsOffer {
         let request = configuration.request
         func offer(_ settings: NetworkSettings, agreed: Bool) -> SettingsOffer {

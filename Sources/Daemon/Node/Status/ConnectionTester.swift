@@ -66,7 +66,7 @@ package struct ConnectionTester: Sendable {
     private let isMetered: Bool
     private var random: SplitMix64
     private var phase = Phase.idle
-    /// The subject under test, and those that follow.
+    /// The subjects to test. The first is under test.
     private var subjects: [ConnectionWatch.Subject] = []
     private var containers: [IPv4Address] = []
     private var listeners: [Listener] = []

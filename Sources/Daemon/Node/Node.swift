@@ -49,6 +49,8 @@ package struct Node: Sendable {
     private var reservesAt: Instant?
     /// The steps that a stop has yet to begin. Nil while the node runs.
     private var stopSteps: ArraySlice<StopStep>?
+    /// Datagrams that gossip has answered, and their effects that the other parts have yet to follow.
+    private var answered: (datagrams: [OpenedDatagram], effects: [GossipEffect])?
 
     /// The times of the input that is being handled, and its effects.
     private var now: Instant
@@ -91,7 +93,9 @@ package struct Node: Sendable {
     package mutating func handle(_ input: Input, at now: Instant, unixTime: Double = 0) -> [Effect] {
         self.now = now
         self.unixTime = unixTime
+        if let (datagrams, caused) = answered.take() { follow(caused, of: datagrams) }
         switch input {
+        case .resume: break
         case .start: start()
         case .stop: stop()
         case .tick: tick()
@@ -124,7 +128,7 @@ package struct Node: Sendable {
         case .namesRestored(let hasLists, let archived): feedNames(.restored(hasLists: hasLists, archived: archived))
         case .namesAdded: feedNames(.changed)
         }
-        runCommands()
+        if answered == nil { runCommands() }
         defer { effects = [] }
         return effects
     }
@@ -276,21 +280,35 @@ package struct Node: Sendable {
         // In a managed cluster, a key older than the door key only earns a member the door key.
         let current = admitted.filter { !gossip.isManaged || keyTracker.state?.isOutdated($0.key) != true }
         for datagram in current where !gossip.isManaged || datagram.key != door { noteAddresses(of: datagram) }
-        feedGossip(
-            .datagrams(current.map { IncomingDatagram(bytes: $0.bytes, source: $0.source, isAtDoor: $0.key == door) }))
-        for datagram in admitted { noteKey(of: datagram) }
+        let incoming = current.map { IncomingDatagram(bytes: $0.bytes, source: $0.source, isAtDoor: $0.key == door) }
+        guard writeProblem == nil else { return }
+        // `Routing` takes as long as gossip does, and peers would wait for it at every hop.
+        answered = (admitted, sendDatagrams(for: .datagrams(incoming)))
+        effects.append(.resume)
     }
 
-    /// - Parameters:
-    ///   - key: seals the datagrams instead of the ring's first key.
-    ///   - multicast: the LAN into which the datagrams for this group go.
+    private mutating func follow(_ caused: [GossipEffect], of datagrams: [OpenedDatagram]) {
+        follow(caused)
+        for datagram in datagrams { noteKey(of: datagram) }
+    }
+
     private mutating func feedGossip(
         _ input: GossipInput, sealingWith key: KeyID? = nil, multicast: (group: Endpoint, lan: Underlay)? = nil
     ) {
         guard writeProblem == nil else { return }
+        follow(sendDatagrams(for: input, sealingWith: key, multicast: multicast))
+    }
+
+    /// Passes an input to gossip. Its datagrams go first because peers wait for them. The log and watchers can wait.
+    /// - Parameters:
+    ///   - key: seals the datagrams instead of the ring's first key.
+    ///   - multicast: the LAN into which the datagrams for this group go.
+    /// - Returns: all of gossip's effects, for `follow`.
+    private mutating func sendDatagrams(
+        for input: GossipInput, sealingWith key: KeyID? = nil, multicast: (group: Endpoint, lan: Underlay)? = nil
+    ) -> [GossipEffect] {
         let caused = gossip.handle(input, at: now)
         for case .rosterChanged in caused { useRosterKeys() }
-        // Datagrams go first because peers wait for them. The log and watchers can wait.
         for case .send(let plaintext, let destination) in caused {
             if let multicast, multicast.group == destination {
                 effects.append(.multicast(plaintext, to: destination, into: multicast.lan))
@@ -298,6 +316,10 @@ package struct Node: Sendable {
                 effects.append(.send(plaintext, to: destination, key: key))
             }
         }
+        return caused
+    }
+
+    private mutating func follow(_ caused: [GossipEffect]) {
         // Before the other effects, so that whatever they cause meets the new goal.
         let routed = routing.handle(.gossip(caused), gossip, at: now)
         for effect in caused { carryOut(effect) }

@@ -17,6 +17,8 @@ extension Node {
         case stop
         /// `nextDeadline` has come.
         case tick
+        /// The answer to the effect `resume`.
+        case resume
         /// An operator's command. Its `reply` has the same number.
         case command(Decision<any Sendable>.Step, number: UInt64)
         case jobEnded(ticket: UInt64, Result<MachineJob.Outcome, any Error>)
@@ -73,6 +75,8 @@ extension Node {
         /// Tell the service manager that the node is ready, and which subnet it holds.
         case ready(IPv4Block?)
         case end(End)
+        /// Pass in `resume` at once. The node has paused so that its datagrams can leave.
+        case resume
 
         // The network
         /// Encrypt with this key, or else with the first one, and send.

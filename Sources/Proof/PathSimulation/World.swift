@@ -259,7 +259,8 @@ final class World {
             let input = inputs.removeFirst()
             if case .routing(.link) = input, ignoresLinks { continue }
             charge(Cost.input, to: machine)
-            let effects = process.node.handle(input, at: now)
+            var effects = process.node.handle(input, at: now)
+            if case .resume = effects.last { effects += process.node.handle(.resume, at: now) }
             checkGoal(of: machine, process)
             inputs += effects.compactMap { carryOut($0, on: machine, process) }
         }
@@ -353,7 +354,8 @@ final class World {
             answer(.namesAdded)
 
         // The model has no spare ports, guests, other firewalls or damaged records.
-        case .log, .ready, .sendFromPort, .useAddresses, .countOnUplink, .verify, .readGuests, .eraseInvitation,
+        case .resume, .log, .ready, .sendFromPort, .useAddresses, .countOnUplink, .verify, .readGuests,
+            .eraseInvitation,
             .checkInterfaces, .reviewFlows, .watchDevices, .findListeners, .readConnections, .readPacketCounters:
             break
         }

@@ -196,6 +196,7 @@ actor Daemon {
                 finish(.node(.stopped))
             }
         case .end(let reason): finish(.node(reason))
+        case .resume: feed(.resume)
 
         case .send(let plaintext, let endpoint, let key): context.transport.send(plaintext, to: endpoint, key: key)
         case .multicast(let plaintext, let group, let lan):

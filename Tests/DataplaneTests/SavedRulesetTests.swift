@@ -139,6 +139,23 @@ import Testing
         }
     }
 
+    @Test func `a ruleset that was saved with denials loads again`() throws {
+        try withUnderlay {
+            try Machine(.vxlan, network: "10.244.0.0/16").start(sharingChains: true)
+            try shell(
+                """
+                set -e
+                nft 'add chain inet felt-access.10.244.0.0 denying { type filter hook input priority 0; }'
+                nft add rule inet felt-access.10.244.0.0 denying goto from_denied
+                ip link set lo up; ping -c2 -i0.01 -W0.1 127.0.0.1 || true
+                """)
+            let denials = try Denials.read(of: .unnamed, in: block("10.244.0.0/16"))
+            #expect(denials?.entries.map(\.packets) == [2])
+            try saveAndLoad()
+            try shell("nft --json --terse list ruleset")
+        }
+    }
+
     @Test(arguments: [Backend.vxlan, .auto])
     func `Felt's rules in iptables are saved with their mark, and the ruleset loads again`(backend: Backend) throws {
         try withUnderlay {

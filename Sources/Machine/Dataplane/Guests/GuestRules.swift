@@ -171,9 +171,9 @@ extension TrackedFlow {
         func device(at address: AnyIPAddress) -> Guests.Device? {
             guests?.devices.first { guests?.address(of: $0) == address.v4 }
         }
-        let expected = device(at: destination).map { AnyIPAddress.v4($0.link.target) } ?? destination
-        if isInBlock(destination), replySource != expected { return true }
-        guard isInBlock(replyDestination), replyDestination != source else { return false }
-        return device(at: replyDestination).map { !$0.calls || $0.link.target != source.v4 } ?? true
+        let expected = device(at: request.destination).map { AnyIPAddress.v4($0.link.target) } ?? request.destination
+        if isInBlock(request.destination), reply.source != expected { return true }
+        guard isInBlock(reply.destination), reply.destination != request.source else { return false }
+        return device(at: reply.destination).map { !$0.calls || $0.link.target != request.source.v4 } ?? true
     }
 }

@@ -54,34 +54,34 @@ package struct FirewallSocket: ~Copyable {
         throws(NetlinkError)
     {
         try forgetFlows {
-            subnet.contains($0.source) && !network.contains($0.destination) && !$0.isAnsweredOrMasqueraded
+            subnet.contains($0.request.source) && !network.contains($0.request.destination)
+                && !$0.isAnsweredOrMasqueraded
+        }
+    }
+
+    /// Reads the tracked flows of this family, and keeps what `read` makes of each.
+    package mutating func flows<Kept>(_ read: (TrackedFlow) -> Kept?) throws(NetlinkError) -> [Kept] {
+        try dumpFlows { flow, _ in read(flow) }
+    }
+
+    /// - Parameter read: also gets the tuple by which the kernel finds the flow.
+    private mutating func dumpFlows<Kept>(_ read: (TrackedFlow, UnsafeRawBufferPointer) -> Kept?) throws(NetlinkError)
+        -> [Kept]
+    {
+        try socket.dump("connections", TrackedFlow.get, header, nil, answer: TrackedFlow.new) { message in
+            let entry = message.payload.aligned(from: MemoryLayout<nfgenmsg>.size)
+            guard let flow = TrackedFlow(entry), let tuple = entry.nested(TrackedFlow.originalTuple) else { return nil }
+            return read(flow, tuple)
         }
     }
 
     /// The next packet of a forgotten flow begins a new one.
     package mutating func forgetFlows(where isStale: (TrackedFlow) -> Bool) throws(NetlinkError) {
-        // IPCTNL_MSG_CT_NEW, GET and DELETE, and CTA_* (linux/netfilter/nfnetlink_conntrack.h).
-        let (new, get, delete) = (0x100, 0x101, 0x102)
-        let (original, reply, status, addresses): (UInt32, UInt32, UInt32, UInt32) = (1, 2, 3, 1)
-        // CTA_IP_V4_SRC or CTA_IP_V6_SRC. The destination is next.
-        let first: UInt32 = family == .v4 ? 1 : 3
-        let tuples: [[UInt8]] = try socket.dump("connections", get, header, nil, answer: new) { message in
-            let entry = message.payload.aligned(from: 4)
-            guard let tuple = entry.nested(original), let source = tuple.nested(addresses, first)?.ip,
-                let destination = tuple.nested(addresses, first + 1)?.ip,
-                let replySource = entry.nested(reply, addresses, first)?.ip,
-                let replyDestination = entry.nested(reply, addresses, first + 1)?.ip,
-                let bits = entry.nested(status)?.integer(at: 0, as: UInt32.self)
-            else { return nil }
-            let flow = TrackedFlow(
-                source: source, destination: destination, replySource: replySource, replyDestination: replyDestination,
-                status: UInt32(bigEndian: bits))
-            return isStale(flow) ? Array(tuple) : nil
-        }
+        let tuples = try dumpFlows { flow, tuple in isStale(flow) ? Array(tuple) : nil }
         for tuple in tuples {
             do {
-                try socket.change("forget a connection", delete, header) {
-                    $0.put(Int(original) | Int(NLA_F_NESTED), bytes: tuple)
+                try socket.change("forget a connection", TrackedFlow.delete, header) {
+                    $0.put(Int(TrackedFlow.originalTuple) | Int(NLA_F_NESTED), bytes: tuple)
                 }
             } catch {
                 guard error.code == ENOENT else { throw error }
@@ -95,31 +95,44 @@ extension NetlinkSocket {
     mutating func keys<Key>(of set: String, in table: FirewallTable, _ read: (UnsafeRawBufferPointer) -> Key)
         throws(NetlinkError) -> [Key]
     {
+        try elements(of: set, in: table) { $0.nested(NFTA_SET_ELEM_KEY.rawValue, NFTA_DATA_VALUE.rawValue).map(read) }
+    }
+
+    /// - Parameter read: gets the attributes of each element.
+    fileprivate mutating func elements<Element>(
+        of set: String, in table: FirewallTable, _ read: (UnsafeRawBufferPointer) -> Element?
+    ) throws(NetlinkError) -> [Element] {
         let header = nfgenmsg(nfgen_family: table.family, version: 0, res_id: 0)
-        let lists: [[Key]] = try dump(
+        let lists: [[Element]] = try dump(
             "set \(set)", NFT_MSG_GETSETELEM.type, header, nil, answer: NFT_MSG_NEWSETELEM.type,
             names: [table.name, set]
         ) { message in
             let list = message.payload.aligned(from: 4).nested(NFTA_SET_ELEM_LIST_ELEMENTS.rawValue)
             guard let list else { return nil }
-            return AttributeList(list).compactMap {
-                $0.value.nested(NFTA_SET_ELEM_KEY.rawValue, NFTA_DATA_VALUE.rawValue).map(read)
-            }
+            return AttributeList(list).compactMap { read($0.value) }
         }
         return Array(lists.joined())
     }
 }
 
-/// A connection that the kernel tracks. The addresses of its answers differ from those of its requests where NAT applies.
-package struct TrackedFlow {
-    package let source: AnyIPAddress
-    package let destination: AnyIPAddress
-    package let replySource: AnyIPAddress
-    package let replyDestination: AnyIPAddress
-    let status: UInt32
+/// An element of a set that rules fill, with a counter and a timeout.
+package struct CountedElement: Sendable {
+    /// Each field of a concatenation is padded to four bytes.
+    package let key: [UInt8]
+    package let packets: UInt64
+    package let timeLeft: Duration
+}
 
-    /// IPS_SEEN_REPLY and IPS_SRC_NAT (linux/netfilter/nf_conntrack_common.h).
-    fileprivate var isAnsweredOrMasqueraded: Bool { status & 0x12 != 0 }
-    /// The same, or IPS_DST_NAT.
-    package var isAnsweredOrTranslated: Bool { status & 0x32 != 0 }
+extension FirewallTable {
+    /// ENOENT means that there is no such set.
+    package func countedElements(of set: String) throws(NetlinkError) -> [CountedElement] {
+        var socket = try NetlinkSocket(family: NETLINK_NETFILTER)
+        return try socket.elements(of: set, in: self) { element in
+            guard let key = element.nested(NFTA_SET_ELEM_KEY.rawValue, NFTA_DATA_VALUE.rawValue) else { return nil }
+            let counter = element.nested(NFTA_SET_ELEM_EXPR.rawValue, NFTA_EXPR_DATA.rawValue)
+            return CountedElement(
+                key: Array(key), packets: counter?.nested(NFTA_COUNTER_PACKETS.rawValue)?.longNumber ?? 1,
+                timeLeft: .milliseconds(element.nested(NFTA_SET_ELEM_EXPIRATION.rawValue)?.longNumber ?? 0))
+        }
+    }
 }

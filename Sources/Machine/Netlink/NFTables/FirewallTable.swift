@@ -100,10 +100,9 @@ package struct FirewallTable: Hashable, Sendable {
         try Self.dump("counters", NFT_MSG_GETOBJ, NFT_MSG_NEWOBJ, in: self) { _, attributes in
             guard attributes.number(NFTA_OBJ_TYPE.rawValue) == UInt32(NFT_OBJECT_COUNTER),
                 let name = attributes.nested(NFTA_OBJ_NAME.rawValue)?.text,
-                let count = attributes.nested(NFTA_OBJ_DATA.rawValue, NFTA_COUNTER_PACKETS.rawValue),
-                let packets = count.integer(at: 0, as: UInt64.self)
+                let packets = attributes.nested(NFTA_OBJ_DATA.rawValue, NFTA_COUNTER_PACKETS.rawValue)?.longNumber
             else { return nil }
-            return (name, UInt64(bigEndian: packets))
+            return (name, packets)
         }
     }
 
@@ -160,6 +159,9 @@ extension UnsafeRawBufferPointer {
     func number(_ path: UInt32...) -> UInt32? {
         nested(path)?.integer(at: 0, as: UInt32.self).map(UInt32.init(bigEndian:))
     }
+
+    /// The first eight bytes as a number in network byte order.
+    var longNumber: UInt64? { integer(at: 0, as: UInt64.self).map(UInt64.init(bigEndian:)) }
 
     private func nested(_ path: [UInt32]) -> Self? {
         path.reduce(Optional(self)) { bytes, type in

@@ -30,6 +30,8 @@ package struct AccessRules: Hashable, Sendable {
     package var named: [String: Set<AnyIPAddress>] = [:]
     /// Tells the packets that these rules drop from those that another firewall does.
     var counters: ConnectionCounters?
+    /// Whether the table has the sets of `Denials`.
+    var notesDenials = true
 
     private typealias Chain = TableContents.Chain
     private typealias ContainerGrants = [(addresses: [AnyIPAddress], grants: Grants)]
@@ -43,6 +45,8 @@ package struct AccessRules: Hashable, Sendable {
         var ownPort: String { self == .from ? "dport" : "sport" }
     }
 
+    /// The chain that drops what a peer may not send.
+    static let denyingChain = "\(Direction.from)_denied"
     private static let denial = "counter name \"denied\" drop"
 
     package init(
@@ -78,10 +82,11 @@ package struct AccessRules: Hashable, Sendable {
         let judging =
             [Direction.from, .to].flatMap { chains($0, inbound, containers) + [exceptions($0)] } + answers(outbound)
         let counting = counters?.chains(.denied) ?? []
+        let noting = notesDenials ? [Denials.chain(in: deniedFamilies)] : []
         return TableContents(
-            network: identity, counters: ["denied"] + ConnectionCounters.names(in: counting),
+            network: identity, counters: ["denied"] + ConnectionCounters.names(in: counting), denials: deniedFamilies,
             chains: [arriving, untunnelled(interfaces), answering] + routed(interfaces, atBoot: atBoot) + judging
-                + counting
+                + counting + noting
                 + (atBoot ? [] : senders(interfaces)), family: "inet")
     }
 
@@ -221,7 +226,7 @@ package struct AccessRules: Hashable, Sendable {
                 "\(peer) \($0) \(peer) != { \(members) } accept"
             }
         }
-        if way == .from { rules.append("goto from_denied") }
+        if way == .from { rules.append("goto \(Self.denyingChain)") }
         return [Chain(name: "\(way)_peer", rules: rules)]
             + chains("\(way)", grants, port: way.ownPort, otherwise: "goto \(way)_denied") + ofContainers
     }
@@ -283,6 +288,8 @@ package struct AccessRules: Hashable, Sendable {
         }
     }
 
+    private var deniedFamilies: [IPFamily] { notesDenials ? ingress.networks.map(\.family) : [] }
+
     /// Returns the chain that drops denied packets. It lets ICMP's errors, neighbour discovery and Felt's own tests
     /// pass without an allow rule.
     private func exceptions(_ way: Direction) -> Chain {
@@ -318,6 +325,7 @@ package struct AccessRules: Hashable, Sendable {
             rules.append("\(here) \(own) tcp dport \(TestTraffic.port) \(isBareSYN) accept")
         }
         if way == .from { rules += counters?.entries(.denied) ?? [] }
+        if way == .from, notesDenials { rules.append("jump \(Denials.chainName)") }
         return Chain(name: "\(way)_denied", rules: rules + [Self.denial])
     }
 }

@@ -3,12 +3,25 @@ internal import Netlink
 
 /// Keeps the table of `AccessRules` in place, or else a `Barrier` that cuts this machine's containers off.
 struct AccessTableDriver {
+    /// The parts of the table that only observe. A kernel that refuses them still gets all rules.
+    private enum Extras {
+        case countersAndDenials, counters, none
+
+        var fewer: Extras? {
+            switch self {
+            case .countersAndDenials: .counters
+            case .counters: Extras.none
+            case .none: nil
+            }
+        }
+    }
+
     private let instance: Instance
     private let bridges: TrustedBridges
     /// The table's contents as they were last written or found in place.
     private var kept: TableContents?
-    /// Whether the kernel has taken the table only without its counters.
-    private(set) var lacksCounters = false
+    /// The most that the kernel has taken.
+    private var extras = Extras.countersAndDenials
     /// The table, if it counts the connections that it denies.
     private(set) var countingTable: FirewallTable?
     /// The nft script that felt-guard.service loads at boot.
@@ -19,34 +32,46 @@ struct AccessTableDriver {
         self.bridges = bridges
     }
 
+    /// Whether the kernel has taken the table only without its counters.
+    var lacksCounters: Bool { extras == .none }
+
     /// - Returns: whether anything was changed.
     mutating func keep(_ rules: AccessRules, on interfaces: Interfaces) throws(FirewallError) -> Bool {
         let table = Self.table(of: instance, rules.identity)
-        var uncounted = rules
-        uncounted.counters = nil
-        func bare(atBoot: Bool = false) -> TableContents {
-            uncounted.contents(on: interfaces, atBoot: atBoot).leavingOut([.counters])
-        }
-        var contents = lacksCounters ? bare() : rules.contents(on: interfaces)
-        bootScript = bare(atBoot: true).script(for: table)
+        var contents = self.contents(of: rules, on: interfaces, extras)
+        bootScript = self.contents(of: rules, on: interfaces, .none, atBoot: true).script(for: table)
         if !rules.plan.restricts { try open(rules.identity) }
         let isChanged =
             kept ?? contents != contents || (try? TableListing.read(table, nil)).map(contents.matches) != true
-        do {
-            if isChanged { try contents.load(as: table, bridges: bridges.names) }
-        } catch {
-            // Rules that have been lifted must not stay.
-            if !rules.plan.restricts { _ = try? Self.remove { $0 == table } }
-            guard error.isRefusal, bare() != contents else { throw error }
-            contents = bare()
-            try contents.load(as: table, bridges: bridges.names)
-            lacksCounters = true
+        var tried = extras
+        while isChanged {
+            do {
+                try contents.load(as: table, bridges: bridges.names)
+                extras = tried
+                break
+            } catch {
+                // Rules that have been lifted must not stay.
+                if !rules.plan.restricts { _ = try? Self.remove { $0 == table } }
+                guard error.isRefusal, rules.plan.restricts, let fewer = tried.fewer else { throw error }
+                tried = fewer
+                contents = self.contents(of: rules, on: interfaces, tried)
+            }
         }
         kept = contents
         countingTable = rules.plan.restricts ? FirewallTable(family: FirewallTable.bothFamilies, name: table) : nil
         if let countingTable { bridges.keep(in: countingTable) }
         if rules.plan.restricts { try open(rules.identity) }
         return isChanged
+    }
+
+    private func contents(of rules: AccessRules, on interfaces: Interfaces, _ extras: Extras, atBoot: Bool = false)
+        -> TableContents
+    {
+        var rules = rules
+        rules.notesDenials = extras == .countersAndDenials
+        guard extras == .none else { return rules.contents(on: interfaces, atBoot: atBoot) }
+        rules.counters = nil
+        return rules.contents(on: interfaces, atBoot: atBoot).leavingOut([.counters])
     }
 
     /// Removes the table and the barrier in an open cluster. The machine may have belonged to a managed cluster before.
@@ -94,7 +119,7 @@ struct AccessTableDriver {
     }
 
     /// Several networks may share the unnamed instance. No instance's name has a dot.
-    private static func table(of instance: Instance, _ network: IPv4Block) -> String {
+    static func table(of instance: Instance, _ network: IPv4Block) -> String {
         "\(instance.table)-access.\(network.base)"
     }
 

@@ -21,6 +21,8 @@ struct TableContents: Equatable {
     var network: IPv4Block
     var counters: [String] = []
     var sets: [MemberSets.Name] = []
+    /// The families that have a set of `Denials`. Only nft writes these.
+    var denials: [IPFamily] = []
     var chains: [Chain] = []
     var family = "ip"
 
@@ -120,7 +122,7 @@ struct TableContents: Equatable {
 
     private func definition(of table: String) -> String {
         var lines = ["table \(family) \(table) {"] + counters.map { "counter \($0) { }" }
-        lines += sets.map { $0.declaration(in: ipFamily ?? .v4) }
+        lines += sets.map { $0.declaration(in: ipFamily ?? .v4) } + denials.map(Denials.declaration)
         // With `type ifname`, nft 1.1.3 writes a set on which an older nft or firewalld crashes.
         if listsBridges { lines.append("set \(TrustedBridges.set) { typeof iifname; }") }
         if listsDropped {

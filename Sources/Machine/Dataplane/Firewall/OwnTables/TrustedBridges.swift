@@ -135,8 +135,10 @@ package final class TrustedBridges: Sendable {
             var socket = try FirewallSocket(network.family)
             try socket.forgetFlows { flow in
                 let isForPeer =
-                    network.contains(flow.destination) && rules.ownSubnet?.contains(flow.destination) != true
-                return isForPeer && !flow.isAnsweredOrTranslated && sources.contains { $0.contains(flow.source) }
+                    network.contains(flow.request.destination)
+                    && rules.ownSubnet?.contains(flow.request.destination) != true
+                return isForPeer && !flow.isAnsweredOrTranslated
+                    && sources.contains { $0.contains(flow.request.source) }
             }
         }
     }

@@ -9,6 +9,10 @@ package struct LeaseInfo: Codable, Hashable, Sendable {
     package var node: String
     package var nodeID: NodeIdentifier
     package var publicIP: AnyIPAddress
+    /// True if a router translates `publicIP`, and nil otherwise.
+    package var behindNAT: Bool?
+    /// Where a node behind NAT has last answered directly, or where its peers see the answering node. Nil if unknown.
+    package var reachedAt: AnyIPAddress?
     /// vxlan, host-gw or alloc.
     package var backend: BackendName
     /// True if the node chooses a tunnel for each peer (--backend auto). `backend` is only its last resort then.
@@ -34,6 +38,7 @@ package struct LeaseInfo: Codable, Hashable, Sendable {
 
     private enum CodingKeys: String, CodingKey {
         case subnet, ipv6Subnet, node, nodeID, publicIP, backend, automatic, encrypted, vtepMAC, wireGuard, path
+        case behindNAT, reachedAt
         case leaseClass = "class"
         case liveness
         case isSelf = "self"
@@ -65,6 +70,10 @@ package struct LeaseInfo: Codable, Hashable, Sendable {
 
     /// The backend as the operator chose it.
     package var chosenBackend: BackendName { backend.chosen(automatic: automatic, encrypted: encrypted) }
+
+    /// The address at which the node is reached. Nil if only relays have reached it: at other sites, its private address is
+    /// a stranger's.
+    package var endpoint: AnyIPAddress? { reachedAt ?? (behindNAT == true && !isSelf ? nil : publicIP) }
 
     /// The machine to which packets for the subnet leave: behind NAT a router, or a relay.
     package var nextHop: AnyIPAddress {
@@ -196,7 +205,7 @@ package struct LeaseSelection: Codable, Hashable, Sendable {
             problem = "no node \(quoted(name)) holds a lease"
         case (nil, nil, let text?):
             let holder = (try? AnyIPAddress(parsing: text)).flatMap { address in leases.first { $0.contains(address) } }
-            found = holder ?? leases.first { "\($0.publicIP)" == text }
+            found = holder ?? leases.first { $0.reachedAt?.description == text || "\($0.publicIP)" == text }
             problem = "no lease contains \(quoted(text))"
         default: throw ControlError(.badRequest, "give exactly one of subnet, node and address")
         }

@@ -65,7 +65,9 @@ package struct MachineRow: Hashable, Sendable {
     package var label: String { sharesName ? "\(node) (\(nodeID.short))" : node }
     package var block: IPv4Block? { lease?.subnet }
     /// The machine's address outside the overlay.
-    package var address: String { lease?.publicIP.description ?? member?.address?.description ?? "-" }
+    package var address: String {
+        (lease == nil ? member?.address?.description : lease?.endpoint?.description) ?? "-"
+    }
     package var release: String? { member?.version }
     /// The smoothed round trip from this node. Nil for a machine that does not answer.
     package var roundTripMilliseconds: Double? {

@@ -12,9 +12,12 @@ package struct StoredCluster {
     package let path: String
     package let state: StoredState
     private var table = RecordTable()
+    /// Where each peer has last answered.
+    private let paths: [NodeID: Endpoint]
 
     package init(database: String) throws(StoreError) {
         path = database
+        paths = PathsFile(besideDatabase: database).read()
         state = try LeaseStoreReader(database: database).read().state
         let authority = KeysFile.authority(besideDatabase: database, state)
         if let authority { table.setAuthority(authority) }
@@ -48,6 +51,10 @@ package struct StoredCluster {
             heldSeconds: isSelf ? state.own.map { Int(clamping: $0.tenureSeconds) } : nil)
         if record?.tunnels.contains(where: { $0.kind == .automatic }) == true { info.automatic = true }
         if let record, state.settings?.isEncrypted(for: record) == true { info.encrypted = true }
+        if record?.isBehindNAT == true {
+            info.behindNAT = true
+            info.reachedAt = paths[claimant.nodeID]?.address
+        }
         if record?.hasIPv6 == true { info.ipv6Subnet = ipv6Pool?.subnet(beside: claimant.claim.subnet) }
         return info
     }

@@ -40,7 +40,7 @@ struct FirewallDrop: Equatable {
             }
             if table == .traffic {
                 return .run(
-                    "\(.leasectl) list -o wide", note: "a sender with another address needs feltd --allow-from ADDRESS")
+                    "\(.leasectl) members", note: "a sender with another address needs feltd --allow-from ADDRESS")
             }
         }
         // Docker rewrites its table. It passes the peers' packets once the network has the right gateway mode.

@@ -57,6 +57,9 @@ struct List: ParsableCommand {
 
             If the machine does not answer, STATE describes the machine instead. \(MachineColumn.stateLegend)
 
+            ENDPOINT is the address at which the machine is reached, behind NAT its router's. It is - if only a relay \
+            has reached the machine so far.
+
             \(MachineColumn.pathLegend)
 
             Example: leasectl list 10.244.7.3 -o wide
@@ -88,7 +91,7 @@ struct List: ParsableCommand {
             let columns = [
                 column(.init("SUBNET", maxWidth: 20), subnet), .node(maxWidth: 20),
                 column(.state("STATE", maxWidth: 12), state),
-                column(.init("ENDPOINT", maxWidth: 39), \.publicIP.description),
+                column(.init("ENDPOINT", maxWidth: 39), \.endpoint?.description),
                 column(.init("AGE", maxWidth: 5)) { shortAge($0.tenureSeconds) },
             ]
             return Table(rows, columns + ipv6 + (shown.contains { $0.path != nil } ? [.path] : []))
@@ -96,7 +99,7 @@ struct List: ParsableCommand {
         var columns = [
             column("SUBNET", subnet), .node(maxWidth: nil), column(.state("STATE"), state),
             column(.state("CLASS"), \.leaseClass.rawValue), column(.state("LIVENESS"), \.liveness.rawValue),
-            column("ENDPOINT", \.publicIP.description), column("BACKEND", \.chosenBackend.rawValue),
+            column("ENDPOINT", \.endpoint?.description), column("BACKEND", \.chosenBackend.rawValue),
             column("VTEPMAC", \.vtepMAC?.description),
             column("AGE") { shortAge($0.tenureSeconds) }, column("SEEN") { $0.lastSeenSeconds.map(shortAge) },
             column("EPOCH") { "\($0.claimEpoch)" }, column("NODEID", \.nodeID.rawValue),

@@ -80,7 +80,7 @@ struct StatusVerdict {
             entries.append(
                 Entry(
                     text: "No path to \(faults.count - Self.maxPaths) more.", fails: true,
-                    fix: .run("\(.leasectl) list -o wide")
+                    fix: .run("\(.leasectl) list")
                 ).ignored(if: faults.dropFirst(Self.maxPaths).allSatisfy(isIgnored)))
         }
         return entries

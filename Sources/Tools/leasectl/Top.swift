@@ -149,7 +149,9 @@ struct TopSample {
             MachineColumn(.init("SUBNET", maxWidth: 19)) {
                 ($0.lease?.subnet.description ?? "-") + ($0.isSelf ? "*" : "")
             },
-            MachineColumn(.init("ADDRESS", maxWidth: 21)) { $0.member?.address?.description ?? $0.address },
+            MachineColumn(.init("ADDRESS", maxWidth: 21)) { row in
+                (row.lease?.behindNAT == true ? nil : row.member?.address?.description) ?? row.address
+            },
             MachineColumn(.init("RTT", maxWidth: 10)) { $0.roundTripMilliseconds.map { $0.decimal(2) + " ms" } ?? "-" },
             MachineColumn(.init("SEEN", maxWidth: 5)) { $0.lastSeenSeconds.map(shortAge) ?? "-" }, .path, .traffic,
         ]

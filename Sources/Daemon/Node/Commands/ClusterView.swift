@@ -202,6 +202,13 @@ package struct ClusterView: Sendable {
                 var info = lease(claimant, record, members[claimant.nodeID])
                 info.wireGuard = record.wireGuard.flatMap { tunnels[$0.publicKey] }
                 info.path = paths.path(to: claimant.nodeID)
+                if record.isBehindNAT {
+                    let last =
+                        info.isSelf
+                        ? gossip.observedEndpoints.first : gossip.path(to: record.nodeID, at: now)?.lastDirect
+                    info.behindNAT = true
+                    info.reachedAt = last?.address
+                }
                 if record.tunnels.contains(where: { $0.kind == .automatic }) { info.automatic = true }
                 if gossip.settings?.isEncrypted(for: record) == true { info.encrypted = true }
                 if record.hasIPv6 { info.ipv6Subnet = ipv6Pool?.subnet(beside: claimant.claim.subnet) }

@@ -187,6 +187,7 @@ struct DoctorReport: Decodable {
     var findings: [Finding]
     var unknown: [Unknown]
     var warnings: [Warning]
+    var notes: [String]
 
     /// Sorted, without duplicates.
     var ids: [String] { Set(findings.map(\.id)).sorted() }

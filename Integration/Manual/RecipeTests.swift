@@ -235,10 +235,16 @@ extension Integration {
         /// Two machines in no cluster. Only WireGuard passes NAT, so on a kernel without it they share a LAN.
         private func vpsAndHome(in lab: Lab) async throws -> (vps: InstalledMachine, home: InstalledMachine) {
             if Need.wireGuard.missing().isEmpty { try lab.putBehindNAT(lab.nodes[1]) }
-            return (
-                try await InstalledMachine("vps", on: lab.nodes[0], home: lab.folder),
-                try await InstalledMachine("home", on: lab.nodes[1], home: lab.folder)
-            )
+            let vps = try await InstalledMachine("vps", on: lab.nodes[0], home: lab.folder)
+            let home = try await InstalledMachine("home", on: lab.nodes[1], home: lab.folder)
+            for machine in [vps, home] {
+                try machine.paste("echo \(vps.node.address) app.example.org >>/etc/hosts")
+                // Without WireGuard, a machine with --public-ip must name its backend.
+                if !Need.wireGuard.missing().isEmpty {
+                    try machine.paste("echo FELTD_BACKEND=vxlan >>/etc/default/feltd")
+                }
+            }
+            return (vps, home)
         }
 
         /// Machines in one cluster, each with Docker's network `felt`.

@@ -223,7 +223,8 @@ extension Facts {
         let encryption = notes.filter { $0.subject == .encryption }.map { "encryption \($0.message)" }
         let iptables = notes.filter { $0.subject == .iptables }.map(\.message)
         return filter + publicIP + encryption + iptables
-            + [firewall.portList?.note(self), firewall.wayOut].compactMap(\.self) + MachineChecks.checksumNotes(self)
+            + [firewall.portList?.note(self), firewall.wayOut, ClusterChecks.singleAddressNote(self)].compactMap(\.self)
+            + MachineChecks.checksumNotes(self)
     }
 
     /// The machine of --from. Its doctor has sent the operator here.

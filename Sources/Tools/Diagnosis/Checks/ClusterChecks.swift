@@ -75,6 +75,18 @@ enum ClusterChecks {
         }
     }
 
+    /// Machines behind NAT must call first, so they lose their only public member if its address changes.
+    static func singleAddressNote(_ facts: Facts) -> String? {
+        let hidden = Set(facts.leases.filter { $0.behindNAT == true }.map(\.nodeID))
+        let members = facts.members.filter { $0.liveness != .banned && $0.role != .departed }
+        let open = members.filter { !hidden.contains($0.nodeID) && $0.address?.address.isPrivate == false }
+        guard !hidden.isEmpty, open.count == 1, let address = open[0].address?.address,
+            members.allSatisfy({ $0.publicName == nil })
+        else { return nil }
+        return "the machines behind NAT depend on \(open[0].node) at \(address), and can lose it if that address "
+            + "changes; point a DNS name at it, and run on \(open[0].node): feltd up --public-ip NAME"
+    }
+
     // MARK: Machines that were copied from one image
 
     static func names(_ facts: Facts) -> [Finding] {

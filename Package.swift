@@ -274,7 +274,7 @@ let package = Package(
             name: "DiagnosisTests",
             dependencies: [
                 "Diagnosis", "Addressing", "ControlAPI", "POSIX", "TestSupport", "Formats", "Dataplane", "Problems",
-                "Health", "Inspection",
+                "Health", "Inspection", "Netlink",
             ]),
         .testTarget(
             name: "LeasectlTests",

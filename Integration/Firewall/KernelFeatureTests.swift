@@ -76,6 +76,10 @@ extension Integration {
 
         /// - Parameter feature: nil for all of nftables.
         private func boot(_ node: Node, without feature: KernelFeature?) async throws {
+            try await boot(node, refusing: feature?.names.joined(separator: " ") ?? "all")
+        }
+
+        private func boot(_ node: Node, refusing names: String) async throws {
             let library = "\(node.folder)/refusal.so"
             if !fileExists(library) {
                 try writeText(Self.refusal, to: "\(library).c")
@@ -83,9 +87,7 @@ extension Integration {
             }
             try node.stop()
             try node.namespace.run("nft", "flush ruleset")
-            node.options.environment = [
-                "LD_PRELOAD": library, "REFUSED": feature?.names.joined(separator: " ") ?? "all",
-            ]
+            node.options.environment = ["LD_PRELOAD": library, "REFUSED": names]
             try await node.bringUp()
         }
 
@@ -120,6 +122,17 @@ extension Integration {
             try await site.expectOnlyMembers()
             #expect(try caller.call(printer, 9_100) == [])
             #expect(try site.node.leasectl.run("status").output.contains("this machine's devices are cut off"))
+        }
+
+        @Test func `without dynamic sets, the allow rules keep their counters, and denials are unknown`() async throws {
+            let company = try await Company()
+            let node = company.lab.nodes[2]
+            try await company.enable()
+            try await company.restrict()
+            try await boot(node, refusing: "dynset")
+            try await company.expectShopsApart()
+            #expect(try node.namespace.run("nft", "list counters").output.contains("counter calls_in_tunnel_denied"))
+            #expect(try node.leasectl.must("connections").errors.contains("denials are unknown"))
         }
 
         @Test func `without nftables, only --no-tunnel-filter opens VXLAN`() async throws {

@@ -35,7 +35,8 @@ internal import Terminal
             CommandGroup(
                 name: "Status",
                 subcommands: [
-                    List.self, Members.self, NamesCommand.self, ShowStatus.self, Events.self, Top.self,
+                    List.self, Members.self, NamesCommand.self, Connections.self, ShowStatus.self, Events.self,
+                    Top.self,
                     GraphCommand.self, AlertCommand.self,
                 ]),
             CommandGroup(

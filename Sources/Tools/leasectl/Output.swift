@@ -53,9 +53,9 @@ enum Tone {
     init(state: String) {
         self =
             switch state {
-            case "alive", "confirmed", "used", "static", "yes", "ok", "owner", "ready": .good
-            case "suspect", "tentative", "isolated", "waiting": .doubtful
-            case "unreachable", "banned", "missing", "stale", "differs", "revoked", "no": .bad
+            case "alive", "confirmed", "used", "static", "yes", "ok", "owner", "ready", "open": .good
+            case "suspect", "tentative", "isolated", "waiting", "unanswered": .doubtful
+            case "unreachable", "banned", "missing", "stale", "differs", "revoked", "no", "denied": .bad
             case "left": .faint
             case _ where state.hasPrefix("none"): .bad
             default: state.hasPrefix("loses") || state.hasPrefix("unproven") ? .doubtful : .plain

@@ -19,8 +19,10 @@ import='tar -C / -c bin/busybox |'
 podman='podman run --network felt --ulimit nofile=1024:1024 --ulimit nproc=1024:1024 --cgroups=disabled'
 on 1 "$import podman import --quiet - busybox; leasectl network podman"
 on 2 "systemctl enable --quiet --now docker; $import docker import - busybox; leasectl network docker 2>/root/next"
-on 2 'sed -n "s/^  sudo systemctl/systemctl/p" /root/next | sh -e; systemctl is-enabled --quiet felt-network@docker'
+on 2 'grep -q "enabled felt-network@docker" /root/next; systemctl is-enabled --quiet felt-network@docker'
 on 2 'leasectl network docker 2>/root/next; test ! -s /root/next; systemctl disable --quiet --now felt-network@docker'
+on 2 'systemctl mask --quiet felt-network@docker; leasectl network docker 2>/root/next; test ! -s /root/next'
+on 2 'systemctl unmask --quiet felt-network@docker'
 on 1 "$podman --detach --name web busybox busybox sleep 3600"
 on 2 'docker run --detach --network felt --restart always --stop-timeout 0 --name db busybox busybox httpd -f -h /bin'
 fetch='podman exec web busybox wget -qO /dev/null http://db.felt.internal/busybox'

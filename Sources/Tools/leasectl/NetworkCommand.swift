@@ -22,7 +22,8 @@ struct NetworkCommand: ParsableCommand {
             files stay unchanged. This edits Docker's daemon.json, so restart Docker afterwards. Later runs do not \
             need --compose.
 
-            To run it whenever the subnet changes: systemctl enable --now felt-network@docker
+            It also enables the unit felt-network@RUNTIME, which repeats the command at boot and whenever the subnet \
+            changes. Mask the unit to prevent that. With --compose, --name, --subnet-file or --instance it stays as it is.
 
             Example: leasectl network docker
             """)
@@ -65,28 +66,19 @@ struct NetworkCommand: ParsableCommand {
         setup.compose = compose
         setup.dryRun = dryRun
         setup.force = force
-        if let outcome = try setup.run() { try finish(outcome) }
+        if let outcome = try setup.run() { try finish(outcome, of: setup) }
     }
 
-    private func finish(_ outcome: NetworkOutcome) throws {
+    private func finish(_ outcome: NetworkOutcome, of setup: NetworkSetup) throws {
         let result = outcome.result
         try show(result)
         for note in outcome.notes { Console.note(note) }
         let isSurprise = !result.toRecreate.isEmpty && !force
         if outcome.hasUnconnected || isSurprise { throw ExitCode(Status.unhealthy) }
-        guard outcome.hasNextSteps, [.table, .wide].contains(options.output), !NetworkSetup.isUnattended else { return }
-        let nextSteps = [unitStep, result.state == .made ? containerStep(on: result.network) : nil]
-        for step in nextSteps.compactMap(\.self) { Console.complain("\n\(step)\n") }
-    }
-
-    /// How to enable the unit that repeats this command. Nil if there is no need, or the unit has other options.
-    private var unitStep: String? {
-        let unit = "felt-network@\(runtime.rawValue)"
-        guard options.socket == Instance.unnamed.socket, name == nil, subnetFile == nil,
-            systemctl("is-enabled", unit).first == "disabled"
-        else { return nil }
-        return
-            "To update the network whenever this machine's subnet changes, run:\n  sudo systemctl enable --now \(unit)"
+        guard outcome.hasNextSteps, !NetworkSetup.isUnattended else { return }
+        setup.enableUnit()
+        guard result.state == .made, [.table, .wide].contains(options.output) else { return }
+        Console.complain("\n\(containerStep(on: result.network))\n")
     }
 
     /// How to start a first container, and its DNS name.

@@ -31,7 +31,8 @@ package struct NetworkSetup {
     /// - Returns: nil for a dry run.
     package func run() throws -> NetworkOutcome? {
         // Two concurrent runs would each mistake the other's bridge for a leftover.
-        if !dryRun { lock(in: StateDirectory(ofDatabase: daemon.database)) }
+        let lock = dryRun ? nil : lock(in: StateDirectory(ofDatabase: daemon.database))
+        defer { if let lock { close(lock) } }
         let daemonFile = daemonFile ?? runtime.daemonFile(beside: daemon.database)
         var lease = try readLease()
         var outcome: NetworkOutcome?
@@ -56,14 +57,33 @@ package struct NetworkSetup {
         getenv("FELT_UNATTENDED") != nil || getenv("SYSTEMD_EXEC_PID").map { String(cString: $0) } == "\(getpid())"
     }
 
+    /// The unit that repeats this command. Nil if it is enabled, masked or missing, or would have other options.
+    private var disabledUnit: String? {
+        guard !Self.isUnattended, daemon.socket == Instance.unnamed.socket, name == nil, subnetFile == nil else {
+            return nil
+        }
+        let unit = "felt-network@\(runtime.rawValue)"
+        return systemctl("is-enabled", unit).first == "disabled" ? unit : nil
+    }
+
+    /// Has systemd repeat this command at each boot, and when the lease changes.
+    package func enableUnit() {
+        guard let unit = disabledUnit else { return }
+        let complaints = systemctl("enable", "--quiet", "--now", "--no-block", unit)
+        complaints.forEach(Console.note)
+        if complaints.isEmpty { Console.note("enabled \(unit), which updates the network whenever the subnet changes") }
+    }
+
     private func readLease() throws -> LeaseVariables { try LeaseVariables.read(subnetFile ?? daemon.subnetFile) }
 
-    /// Waits until no other `leasectl network` runs on this machine, and keeps others waiting until this process ends.
+    /// Waits until no other `leasectl network` runs on this machine, and keeps others waiting until the file is closed.
     /// A user who may not write into the folder does not wait.
-    private func lock(in folder: StateDirectory) {
+    private func lock(in folder: StateDirectory) -> Int32? {
         try? Files.makeDirectories(folder.path)
         let file = open(folder[.networkLock], O_RDWR | O_CREAT | O_CLOEXEC, 0o600)
-        if file >= 0 { _ = lockf(file, F_LOCK, 0) }
+        guard file >= 0 else { return nil }
+        _ = lockf(file, F_LOCK, 0)
+        return file
     }
 
     /// Creates or changes the runtime's network.
@@ -84,6 +104,7 @@ package struct NetworkSetup {
                 Console.note(
                     "while a container connects, a network \(name).gaps reserves the free addresses below its own")
             }
+            if let unit = disabledUnit { Console.note("this would also enable \(unit)") }
             Console.print(plan.steps.map { $0.asShellText + "\n" }.joined())
             return nil
         }

@@ -15,6 +15,8 @@ package struct RosterDifference: Sendable {
         package let all: [String]
         /// The phrases that say who gains and loses which traffic.
         package let traffic: [String]
+        /// `all`, with many losses of traffic summed up in one phrase. Nil if there are few.
+        package let brief: [String]?
 
         package var withoutTraffic: [String] {
             let traffic = Set(traffic)
@@ -128,11 +130,12 @@ package struct RosterDifference: Sendable {
             "\(label(of: $0.node)) moves from \($0.from) to \($0.to?.description ?? "another subnet")\(loss(of: $0.node))"
         }
         let keys = old.keyDigests == new.keyDigests ? [] : ["the cluster's keys change"]
-        let all: [[String]] = [
-            appointment, arrivals, traffic.gains, departures, moving, traffic.isolation, endedInvitations,
-            traffic.losses, rules, details(moving: Set(moves.map(\.node))), bookkeeping, keys,
-        ]
-        return Words(all: all.flatMap(\.self), traffic: traffic.gains + traffic.losses)
+        let graver = [appointment, arrivals, traffic.gains, departures, moving, traffic.isolation, endedInvitations]
+        let milder = [rules, details(moving: Set(moves.map(\.node))), bookkeeping, keys]
+        func phrases(_ losses: [String]) -> [String] { (graver + [losses] + milder).flatMap(\.self) }
+        return Words(
+            all: phrases(traffic.losses), traffic: traffic.gains + traffic.losses,
+            brief: traffic.lossSummary.map { phrases([$0]) })
     }
 
     // MARK: Names

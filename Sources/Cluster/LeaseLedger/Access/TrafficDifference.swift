@@ -64,11 +64,15 @@ struct TrafficDifference {
 
     private(set) var gains: [String] = []
     private(set) var losses: [String] = []
+    /// One phrase for all `losses`. Nil if they are few.
+    private(set) var lossSummary: String?
     /// A phrase that names the members that lose the last of their traffic. Empty if there are none.
     private(set) var isolation: [String] = []
 
     /// The maximum number of kinds. It is limited because every member compares each pair of kinds for its event.
     private static let maxKinds = 256
+    /// The most phrases for losses that are read faster than their summary.
+    private static let fewLosses = 3
 
     init(_ machines: [Machine], from old: [AllowRule], to new: [AllowRule]) {
         guard old != new || machines.contains(where: { $0.before != $0.after }) else { return }
@@ -80,6 +84,7 @@ struct TrafficDifference {
             return
         }
         var (hadTraffic, hasTraffic) = (Set<Int>(), Set<Int>())
+        var (losers, lostServices) = ([String](), Set<String>())
         for (place, sender) in kinds.enumerated() {
             var (gained, lost) = ([String: [String]](), [String: [String]]())
             for (other, receiver) in kinds.enumerated() where sender.hosts.count > 1 || sender.hosts != receiver.hosts {
@@ -96,6 +101,13 @@ struct TrafficDifference {
             }
             gains += Self.lines(sender.names, "gain", gained)
             losses += Self.lines(sender.names, "lose", lost)
+            if !lost.isEmpty { losers += sender.names }
+            lostServices.formUnion(lost.keys)
+        }
+        if losses.count > Self.fewLosses {
+            let closes = old.contains(.everything) && !new.contains(.everything)
+            let what = closes ? "all traffic that no rule allows" : "some traffic: \(Self.list(lostServices.sorted()))"
+            lossSummary = "\(Self.list(losers.sorted())) lose\(losers.count == 1 ? "s" : "") \(what)"
         }
         let members = Set(machines.filter { $0.after != nil }.map(\.name))
         let isolated = members.intersection(hadTraffic.flatMap { kinds[$0].hosts })

@@ -178,6 +178,8 @@ package struct AccessResult: Codable, Hashable, Sendable {
     package var recoveryLine: String?
     /// The consequences of the change, the gravest first: `changes` and `traffic` in one list.
     package var effects: [String]?
+    /// `effects`, with many losses of traffic summed up in one phrase. Nil if there are few.
+    package var briefEffects: [String]?
     /// The changes to the roster, a phrase each.
     package var changes: [String]?
     /// Phrases that say which machines and guests gain or lose which traffic.

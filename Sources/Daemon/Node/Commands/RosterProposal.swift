@@ -44,6 +44,7 @@ struct RosterProposal {
         let words = difference.words(losses: losses)
         let guests = view.guestsCutOff(by: difference, in: new)
         result.effects = words.all + guests
+        result.briefEffects = words.brief.map { $0 + guests }
         result.changes = words.withoutTraffic
         result.traffic = words.traffic + guests
         guard sparesContainers, !losses.isEmpty else { return }

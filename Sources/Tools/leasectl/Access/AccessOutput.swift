@@ -47,14 +47,15 @@ extension GlobalOptions {
         if output == .name, result.recoveryCode != nil, result.recoveryLine != nil {
             Console.note("with the code, keep what `leasectl access recovery-line` prints")
         }
-        try print(result, names: [secret ?? "\(result.version)"]) { _ in
+        try print(result, names: [secret ?? "\(result.version)"]) { isWide in
             var lines = [(result.dryRun ? "would: " : "") + result.message]
             if let listed = result.listed { lines.append("listed: \(listed.joined(separator: ", "))") }
-            let effects = result.effects ?? []
+            let effects = (isWide ? nil : result.briefEffects) ?? result.effects ?? []
             let calm = result.traffic == [] ? ["nobody gains or loses any traffic"] : []
             lines += Self.section("changes", effects.filter { $0 != result.message } + calm)
             lines += Self.section("since this machine's copy of the roster", result.changesSinceLocalCopy)
             lines += result.notes.map { "note: \($0)" }
+            if result.dryRun, !isWide, result.briefEffects != nil { lines.append("note: -o wide lists each loss") }
             if !result.behind.isEmpty {
                 let names = result.behind.map { "\($0.node) (\($0.liveness?.rawValue ?? "-"))" }
                 lines.append(

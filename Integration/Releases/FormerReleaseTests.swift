@@ -98,6 +98,31 @@ struct FormerReleaseTests {
         try await lab.restoreAdminFromOldBackup(code: #require(result.recoveryCode))
     }
 
+    @Test(arguments: [false, true])
+    func `a member of the former release lets a successor knock, and applies its rules`(isFormer: Bool) async throws {
+        let (lab, _) = try await Lab.chain(nodes: 3)
+        let (admin, old, stolen) = (lab.nodes[0], lab.nodes[1], lab.nodes[2])
+        old.program = try Binaries.former("feltd")
+        try await old.restart()
+        try admin.leasectl.must("allow", "n3", "n2", "udp/\(Mailbox.port)")
+        try lab.restrictShops()
+        try await lab.expectMail(to: old, from: [admin, stolen], arrives: [stolen])
+        #expect(try old.leasectl.must("connections").errors.contains("denials are unknown"))
+        let subnet = try stolen.subnetEnv().subnet
+
+        let result = try admin.leasectl.changeRoster("invite", "--replace", "n3", "--force", "--wait")
+        let new = try await lab.addSuccessor(of: stolen, token: result.token) { new in
+            if isFormer { new.program = try Binaries.former("feltd") }
+            // It reaches the admin only once it has joined.
+            try new.namespace.ip("route add blackhole \(admin.address)")
+        }
+        try new.namespace.ip("route del blackhole \(admin.address)")
+        #expect(try new.subnetEnv().subnet == subnet)
+        try await lab.expectMail(to: old, from: [admin, stolen, new], arrives: [new])
+        try await lab.expectMail(to: admin, from: [stolen, new], arrives: [new])
+        #expect(try admin.connections().contains { $0.hasSuffix("udp/\(Mailbox.port) unanswered") })
+    }
+
     @Test func `doctor's fix upgrades a managed shop, and ends the mix`() async throws {
         let (lab, _) = try await Lab.chain(nodes: 3)
         let (shop, administrator) = (lab.nodes[2], lab.administrator)

@@ -121,6 +121,8 @@ package struct AccessTracker: Sendable {
     /// The minimum time between an invitation's expiry and its closing, so that its last users' records arrive first.
     package static let grace = Duration.seconds(10)
     private static let maxExamined = 1_024
+    /// A vacancy goes only to a machine that still knocks.
+    private static let maxKnockAgeSeconds = 600
 
     /// - Parameters:
     ///   - stored: nil in an open cluster.
@@ -329,10 +331,13 @@ package struct AccessTracker: Sendable {
     }
 
     private mutating func addToWaitingRoom(_ machine: WaitingMachine, _ now: Instant) {
-        // A thief must not flood the log.
-        guard room.add(machine, at: now), isAdmin, lastAnnouncement.map({ now - $0 >= Self.grace }) ?? true else {
+        let isNew = room.add(machine, at: now)
+        if machine.reason == .needsApproval, machine.invitation.flatMap({ roster?.vacancy(of: $0) }) != nil {
+            noteChange(now)
             return
         }
+        // A thief must not flood the log.
+        guard isNew, isAdmin, lastAnnouncement.map({ now - $0 >= Self.grace }) ?? true else { return }
         lastAnnouncement = now
         effects.append(.waiting(machine))
     }
@@ -483,19 +488,29 @@ package struct AccessTracker: Sendable {
         return try RecoveryPlan(seed: seed, own: signed, backup: kept, survey, usesLocalCopy: usesLocalCopy, crypto)
     }
 
-    /// The removals that were undone. Empty unless this machine is the admin.
-    private var returning: [Roster.Removal] {
+    /// The machines that are expected where a removed machine was: the machine itself if its removal was undone, or
+    /// the successor at its public address. Empty unless this machine is the admin.
+    private var returning: [(node: NodeID, endpoints: [Endpoint])] {
         guard isAdmin, let roster else { return [] }
-        return roster.removals.filter { roster.machines[$0.nodeID] != nil }
+        let invited = roster.replacements.map(\.vacancy)
+        return roster.removals.compactMap { removal in
+            let endpoints = removal.machine.endpoints
+            if roster.machines[removal.nodeID] != nil { return (removal.nodeID, endpoints) }
+            guard !invited.isEmpty, let vacancy = roster.successor(of: removal.nodeID), invited.contains(vacancy)
+            else { return nil }
+            return (vacancy, endpoints.filter { !$0.address.isPrivate })
+        }
     }
 
-    /// Offers the roster to machines whose removal was undone and whose records are still missing. Such a machine
-    /// cannot reach an admin behind NAT, and may have been the admin's only relay.
+    /// Offers the roster to the returning machines whose records are still missing. Such a machine cannot reach an
+    /// admin behind NAT, and may have been the admin's only relay.
     private mutating func offerToReturningMachines(_ situation: Situation?, _ now: Instant) {
-        let missing = returning.filter { situation?.table[$0.nodeID] == nil }
-        offersToReturningAt = missing.isEmpty ? nil : now + Self.grace
+        let missing = returning.filter { situation?.table[$0.node] == nil && !$0.endpoints.isEmpty }
+        // A successor may take days to come, and `feltd up` waits for a minute.
+        let pause = missing.allSatisfy(\.node.isVacancy) ? Duration.seconds(30) : Self.grace
+        offersToReturningAt = missing.isEmpty ? nil : now + pause
         guard let stamp = edition?.stamp else { return }
-        for endpoint in missing.flatMap(\.machine.endpoints) { send(.offer(stamp), to: endpoint) }
+        for endpoint in missing.flatMap(\.endpoints) { send(.offer(stamp), to: endpoint) }
     }
 
     /// Updates the admin's roster from the table of records. An admin that is cut off closes no expired invitation:
@@ -511,12 +526,13 @@ package struct AccessTracker: Sendable {
         } else if connected == nil || expiredBy != nil {
             connected = (situation.time, now)
         }
-        var draft = RosterDraft(edition.roster, keys: keys, table: situation.table, waiting: [])
+        var draft = RosterDraft(edition.roster, keys: keys, table: situation.table, waiting: waiting)
+        draft.fillVacancies(at: situation.time, heardSince: now + .seconds(-Self.maxKnockAgeSeconds))
         draft.review(expiredBy: expiredBy)
         if draft.roster != edition.roster, let next = try? draft.sign(as: identity, crypto) {
             save(next, isProposal: true)
         }
-        if edition.roster.invitations.contains(where: { $0.state == .open && $0.expires != nil }) {
+        if edition.roster.invitations.contains(where: \.willExpire) {
             reviewsAt = now + Self.grace
         }
         for (node, machine) in draft.roster.machines.sorted(by: { $0.key < $1.key }) where machine.isMoving {

@@ -88,6 +88,7 @@ struct Door: Sendable {
     private func refusalReason(
         to node: NodeID, _ invitation: Roster.Invitation, _ roster: Roster, _ situation: AccessTracker.Situation
     ) -> Refusal.Reason? {
+        if invitation.state == .needsApproval, invitation.hasExpired(at: situation.time) { return .expired }
         if let reason = Self.reason(for: invitation.state) { return reason }
         // Expiry and uses apply to newcomers only.
         if situation.table[node] != nil { return nil }

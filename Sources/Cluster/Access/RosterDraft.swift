@@ -13,6 +13,9 @@ package enum AccessChange: Sendable {
     /// Lists a machine. The machine that it replaces is removed, and passes on its subnet, groups and rules.
     case approve(NodeID, replacing: NodeID? = nil, undoingRemoval: Bool = false)
     case remove(NodeID)
+    /// Removes a machine, and keeps its place for the machine that uses the invitation. A vacancy only gets the
+    /// invitation, instead of its earlier one. The place takes the name if the machine has had it.
+    case vacate(NodeID, for: Roster.Invitation, name: String = "")
     /// Lists the machines' current addresses, before a record is removed.
     case listAddresses
     /// Drops the last known addresses of a removed machine.
@@ -94,8 +97,9 @@ struct RosterDraft {
             endApprovals(by: id)
         case .approve(let node, let previous, let undoingRemoval):
             guard undoingRemoval || !roster.hasRemoved(node) else { throw .wasRemoved(node) }
-            try approve(node, replacing: previous)
+            try approve(node, replacing: previous ?? vacancy(awaiting: node))
         case .remove(let node): try remove(node)
+        case .vacate(let node, let invitation, let name): try vacate(node, for: invitation, name: name)
         case .listAddresses: listAddresses()
         case .forgetAddresses(let node):
             if let place = roster.removals.lastIndex(where: { $0.nodeID == node }) {
@@ -143,6 +147,7 @@ struct RosterDraft {
         // The table may come from an old backup, so names and subnets wait for the next review.
         reviewInvitations(expiredBy: nil)
         for invitation in roster.invitations { close(invitation.id, as: .cancelled) }
+        for replacement in roster.replacements { endApprovals(by: replacement.invitation.id) }
         // A thief must not prevent the recovery by filling the roster. Newcomers then wait for approval.
         if SignedRecord.signatureLength + roster.encoded.count > Roster.maxBytes { roster.machines = listed }
     }
@@ -201,8 +206,13 @@ struct RosterDraft {
             guard successor == node else { throw .wasReplaced(previous, by: successor) }
             return
         }
+        let fillsVacancy = roster.hasVacancy(previous)
+        if fillsVacancy, let id = roster.machines[node]?.invitation, id == roster.machines[previous]?.invitation {
+            endApprovals(by: id, as: .spent)
+        }
         try replaceMachine(previous, by: node)
         passSubnet(of: previous, to: node)
+        if fillsVacancy || node.isVacancy { passNames(of: previous, to: node) }
     }
 
     private mutating func relist(_ removal: Roster.Removal, in groups: [String]) {
@@ -246,6 +256,14 @@ struct RosterDraft {
         if let owner = table.owner(of: subnet)?.nodeID, owner != heir, !roster.hasRemoved(owner) { return }
         roster.machines[heir]?.subnet = subnet
         roster.machines[heir]?.isMoving = true
+    }
+
+    /// Gives a listed machine the names that another had at its removal. If it calls itself otherwise, they become its
+    /// former names at the next review.
+    private mutating func passNames(of previous: NodeID, to heir: NodeID) {
+        guard let machine = roster.removal(of: previous)?.machine else { return }
+        roster.machines[heir]?.name = machine.name
+        roster.machines[heir]?.formerNames = machine.formerNames
     }
 
     private mutating func replace(_ old: NodeID, with new: NodeID) throws(AccessError) {
@@ -324,6 +342,11 @@ struct RosterDraft {
         removal.rules += takeRules(of: removal.nodeID).filter { !removal.rules.contains($0) }
         roster.removals.append(removal)
         roster.machines[removal.nodeID] = nil
+        guard !removal.nodeID.isVacancy else {
+            // A vacancy has never had the keys.
+            if let id = removal.invitation { endApprovals(by: id) }
+            return
+        }
         if let id = removal.invitation { close(id, as: .cancelled) }
         keys = nil
     }
@@ -335,7 +358,8 @@ struct RosterDraft {
         listNames()
         listSubnets()
         // A new address alone is not worth a version, which every member has to confirm.
-        if roster != previous || roster.machines.values.contains(where: \.endpoints.isEmpty) { listAddresses() }
+        let lacksAddress = roster.machines.contains { !$0.key.isVacancy && $0.value.endpoints.isEmpty }
+        if roster != previous || lacksAddress { listAddresses() }
     }
 
     private mutating func listAddresses() {
@@ -372,6 +396,41 @@ struct RosterDraft {
         guard let claimed = table.standingClaim(of: node)?.claim.subnet else { return nil }
         let isOwner = table.owner(of: claimed)?.nodeID == node && table.reservation(of: claimed) == nil
         return claimed == machine.subnet || isOwner ? claimed : nil
+    }
+
+    // MARK: Vacancies
+
+    private mutating func vacate(_ node: NodeID, for invitation: Roster.Invitation, name: String) throws(AccessError) {
+        let vacancy = roster.hasVacancy(node) ? node : NodeID(vacancyOf: invitation.id)
+        if vacancy != node { try approve(vacancy, replacing: node) }
+        // A thief may have renamed the machine.
+        if let known = roster.machines[vacancy]?.names.first(where: { $0.lowercased() == name.lowercased() }) {
+            roster.machines[vacancy]?.rename(to: known)
+        }
+        if let earlier = roster.machines[vacancy]?.invitation { endApprovals(by: earlier) }
+        roster.machines[vacancy]?.invitation = invitation.id
+        roster.invitations.append(invitation)
+    }
+
+    /// Returns the vacancy that an approval gives to a machine: its own former place, or that of its invitation.
+    private func vacancy(awaiting node: NodeID) -> NodeID? {
+        guard roster.machines[node] == nil else { return nil }
+        return roster.vacancy(leftBy: node) ?? machine(node)?.invitation.flatMap(roster.vacancy(of:))
+    }
+
+    /// Gives each vacancy to a machine that has knocked with its invitation, and ends the expired invitations. Several
+    /// machines wait only if the admin was off. The one heard last wins, because the others may have been reinstalled.
+    mutating func fillVacancies(at time: ClusterTime, heardSince: Instant) {
+        for (invitation, vacancy) in roster.replacements {
+            if invitation.hasExpired(at: time) {
+                endApprovals(by: invitation.id, as: .expired)
+                continue
+            }
+            let heir = waiting.last {
+                $0.invitation == invitation.id && $0.heardAt >= heardSince && roster.removal(of: $0.nodeID) == nil
+            }
+            if let heir, roster.machines[heir.nodeID] == nil { try? approve(heir.nodeID, replacing: vacancy) }
+        }
     }
 
     // MARK: Invitations
@@ -416,10 +475,10 @@ struct RosterDraft {
         if state != .spent { keys = nil }
     }
 
-    /// Cancels an invitation that needs approval. It has given nobody a key, so the keys stay.
-    private mutating func endApprovals(by id: Roster.Invitation.ID) {
+    /// Ends an invitation that needs approval. It has given nobody a key, so the keys stay.
+    private mutating func endApprovals(by id: Roster.Invitation.ID, as state: Roster.Invitation.State = .cancelled) {
         guard var invitation = roster.invitation(id), invitation.state == .needsApproval else { return }
-        invitation.state = .cancelled
+        invitation.state = state
         roster.invitations = roster.invitations.filter { $0.id != id } + [invitation]
     }
 
@@ -479,9 +538,22 @@ struct RosterDraft {
                 if case .machine(let node) = $0 { roster.machines[node] == nil } else { false }
             }
         }
+        removeSecondHeirs(own: own, theirs: theirs)
         roster.edits = theirs.edits + later
         roster.earlierEdits = theirs.earlierEdits
         newEdits = []
+    }
+
+    /// A restored admin may have filled a vacancy again. The machine that the members know keeps the place.
+    private mutating func removeSecondHeirs(own: Roster, theirs: Roster) {
+        for (place, removal) in roster.removals.enumerated() where removal.nodeID.isVacancy {
+            guard let first = theirs.removal(of: removal.nodeID)?.successor,
+                let second = own.removal(of: removal.nodeID)?.successor, theirs.machines[second] == nil,
+                second != first
+            else { continue }
+            roster.removals[place].successor = first
+            try? remove(second)
+        }
     }
 
     private mutating func repeatMembership(_ change: RosterEdit.Change, listedIn source: Roster) {
@@ -599,7 +671,6 @@ struct RosterDraft {
             roster.removals[place].rules = []
             roster.removals[place].machine.groups = []
             roster.removals[place].machine.subnet = nil
-            roster.removals[place].successor = nil
         }
     }
 }

@@ -619,7 +619,7 @@ struct GossipParts: ~Copyable, Sendable {
 
     private var accessSituation: AccessTracker.Situation? {
         guard let table = ledger?.table else { return nil }
-        let isOnlyMachine = table.count == 1 && access?.roster?.machines.count == 1
+        let isOnlyMachine = table.count == 1 && access?.roster?.machineIDs.count == 1
         return AccessTracker.Situation(
             table: table, time: clusterTime, isSynchronised: isSynchronised || isOnlyMachine,
             hasMajority: 2 * (detector.aliveCount + 1) > table.count)

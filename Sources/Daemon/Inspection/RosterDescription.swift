@@ -25,13 +25,13 @@ extension AccessInfo {
             row.subnet = table.standingClaim(of: node)?.claim.subnet ?? listed?.subnet
             row.invitation = (listed?.invitation ?? record?.access?.voucher?.invitation)?.hexadecimal
             row.address = record?.endpoint
-            row.liveness = liveness(node)
+            if node.isVacancy { row.state = .vacant } else { row.liveness = liveness(node) }
             if let stamp = record?.access?.stamp, isKnown(stamp) { row.version = stamp.version }
             if record?.access?.isUnenforced == true { row.unenforced = true }
             machines.append(row)
         }
         machines.sort { ($0.node, $0.nodeID) < ($1.node, $1.nodeID) }
-        machines += roster.standingRemovals.map {
+        machines += roster.standingRemovals.filter { !$0.nodeID.isVacancy }.map {
             Machine(node: $0.name.isEmpty ? $0.nodeID.short : $0.name, nodeID: $0.nodeID.identifier, state: .removed)
         }
         invitations = roster.invitations.filter(\.state.isStanding).map { invitation in
@@ -39,7 +39,13 @@ extension AccessInfo {
                 id: invitation.id.hexadecimal, groups: invitation.groups, uses: Int(invitation.uses),
                 used: roster.users(of: invitation.id, in: table).count,
                 expiresInSeconds: invitation.expires.map { max(0, Int(($0 - time).components.seconds)) })
-            if invitation.state == .needsApproval { row.needsApproval = true }
+            if let vacancy = roster.vacancy(of: invitation.id) {
+                row.replaces = roster.machines[vacancy]?.name
+                row.uses = 1
+                row.used = 0
+            } else if invitation.state == .needsApproval {
+                row.needsApproval = true
+            }
             return row
         }
         let unused = Set(machines.flatMap(\.groups) + invitations.flatMap(\.groups)).subtracting(roster.groupsInRules)

@@ -36,6 +36,12 @@ package struct JoinToken: Hashable, Sendable {
     /// Whether the token leads to a managed cluster, but admits no machine.
     package var isRecoveryLine: Bool { invitation != nil && invitation?.seed == nil }
 
+    /// The end of the private key of an invitation that replaces a machine. The format has no other room for a flag.
+    package static let replacementMark = Array("heir".utf8)
+
+    /// Whether the admin approves the token's holder by itself, so that waiting is worthwhile.
+    package var isReplacement: Bool { invitation?.seed?.suffix(4) == Self.replacementMark[...] }
+
     /// The invitation's id as `leasectl access` shows it. Nil unless the token is an invitation.
     package var invitationID: String? {
         guard let seed = invitation?.seed, let key = NodeIdentity(privateKeyBytes: seed)?.publicKey else { return nil }

@@ -248,7 +248,7 @@ package struct Node: Sendable {
         case .clusterTime:
             // An invitation that has expired must stay expired.
             guard let time = gossip.ledger?.time(at: now),
-                gossip.access?.roster?.invitations.contains(where: { $0.state == .open && $0.expires != nil }) == true
+                gossip.access?.roster?.invitations.contains(where: \.willExpire) == true
             else { return continueStop() }
             var own = storeScheduler.own
             own.clusterTime = time

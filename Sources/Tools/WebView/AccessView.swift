@@ -61,7 +61,8 @@ enum AccessView {
             let groups = invitation.groups.isEmpty ? "" : " into \(invitation.groups.listed(8))"
             let end = invitation.expiresInSeconds.map { $0 == 0 ? "expired" : "expires in \(age(Double($0)))" }
             let left = counted(max(invitation.uses - invitation.used, 0), "more machine")
-            let admitted = invitation.needsApproval == true ? "approved machines" : left
+            let successor = invitation.replaces.map { "the successor of \($0.cut(64).html)" }
+            let admitted = successor ?? (invitation.needsApproval == true ? "approved machines" : left)
             return "<code>\(invitation.id.cut(64).html)</code> admits \(admitted)\(groups.html)"
                 + aside(end ?? "never expires")
         }

@@ -66,7 +66,7 @@ package struct Roster: Hashable, Sendable {
             /// The invitation was used by more machines than it allows, for example on both sides of a partition.
             case overused
             /// The invitation admits nobody by itself, and gives its groups to the machines that the admin approves.
-            /// Only a cancellation ends it.
+            /// Only a cancellation ends it, unless it fills a vacancy.
             case needsApproval
 
             /// Whether machines can still join with the invitation, at once or after an approval.
@@ -93,6 +93,9 @@ package struct Roster: Hashable, Sendable {
         package var id: ID { Self.id(ofKey: key) }
         package static func id(ofKey key: [UInt8]) -> ID { key.prefix(4).reduce(0) { $0 << 8 | ID($1) } }
 
+        /// Whether the admin has yet to close the invitation at its expiry.
+        package var willExpire: Bool { state.isStanding && expires != nil }
+
         package func hasExpired(at time: ClusterTime) -> Bool { expires.map { $0 <= time } ?? false }
     }
 
@@ -103,7 +106,7 @@ package struct Roster: Hashable, Sendable {
         package var machine: Machine
         /// The rules that named the machine. They are restored if it returns, or pass to its successor.
         package var rules: [AllowRule] = []
-        /// The machine to which its groups and rules have passed.
+        /// The machine to which its groups and rules have passed. A rules file may call that by this machine's name.
         package var successor: NodeID?
 
         package init(_ nodeID: NodeID, name: String, invitation: Invitation.ID? = nil) {

@@ -162,14 +162,30 @@ package struct RosterDifference: Sendable {
     }
 
     private var arrivals: [String] {
-        let added = after.keys.filter { before[$0] == nil }.sorted()
+        let all = after.keys.filter { before[$0] == nil }.sorted()
+        let (added, vacancies) = (all.filter { !$0.isVacancy }, all.filter(\.isVacancy))
         let heirs = Set(successors.values)
-        return added.filter(old.hasRemoved).map { "\(label(of: $0)) was removed, and is a member again" }
+        return vacancies.map(arrival(ofVacancy:))
+            + added.filter(old.hasRemoved).map { "\(label(of: $0)) was removed, and is a member again" }
             + added.filter { !old.hasRemoved($0) && !heirs.contains($0) }.map { "\(label(of: $0)) joins" }
     }
 
+    private func arrival(ofVacancy node: NodeID) -> String {
+        let (machine, rules) = (new.machines[node], new.rules.count { $0.names(node) })
+        let groups = machine?.groups ?? []
+        let kept = [
+            machine?.subnet?.description ?? "no subnet", groups.isEmpty ? "no group" : groups.joined(separator: ","),
+            rules == 1 ? "1 rule of its own" : "\(rules) rules of its own",
+        ]
+        return "the place of \(name(of: node)) is kept for its successor: \(kept.joined(separator: "; "))"
+    }
+
     private func departure(of node: NodeID) -> String {
-        if let successor = successors[node] {
+        if node.isVacancy {
+            let place = "the place of \(name(of: node))"
+            return successors[node].map { "\(label(of: $0)) takes \(place)" } ?? "\(place) is given up"
+        }
+        if let successor = successors[node], !successor.isVacancy {
             return "\(label(of: node)) is removed, and \(label(of: successor)) takes its place"
         }
         guard !new.hasRemoved(node) else { return "\(label(of: node)) is removed" }
@@ -208,8 +224,10 @@ package struct RosterDifference: Sendable {
         let listed = new.machines.keys.filter { old.machines[$0] == nil && before[$0] != nil }.sorted()
         var changes = barred.map { "\(label(of: $0)) is removed" } + listed.map { "\(label(of: $0)) is listed" }
         changes += newInvitations.map { "invitation \($0.id.hexadecimal) is open" }
-        changes += new.invitations.filter { $0.state == .needsApproval && old.invitation($0.id) == nil }.map {
-            "invitation \($0.id.hexadecimal) lets machines wait for approval"
+        for invitation in new.invitations
+        where invitation.state == .needsApproval && old.invitation(invitation.id) == nil {
+            let purpose = new.vacancy(of: invitation.id).map { "admits the successor of \(name(of: $0))" }
+            changes.append("invitation \(invitation.id.hexadecimal) \(purpose ?? "lets machines wait for approval")")
         }
         if !old.isRecoveryLineShown, new.isRecoveryLineShown { changes.append("the recovery line was shown") }
         return changes

@@ -18,6 +18,8 @@ package struct AccessInfo: Codable, Hashable, Sendable {
             /// Refused, without one.
             package static let waiting = State(rawValue: "waiting")
             package static let removed = State(rawValue: "removed")
+            /// The place of a replaced machine, until its successor has joined.
+            package static let vacant = State(rawValue: "vacant")
         }
 
         /// The machine's name in the roster. The name of a pending or waiting machine is only its claim.
@@ -75,6 +77,8 @@ package struct AccessInfo: Codable, Hashable, Sendable {
         package var expiresInSeconds: Int?
         /// True if the invitation admits nobody by itself. Then `uses` is 0.
         package var needsApproval: Bool?
+        /// The name of the machine whose place the invitation fills.
+        package var replaces: String?
 
         package init(id: String, groups: [String], uses: Int, used: Int, expiresInSeconds: Int?) {
             self.id = id
@@ -245,6 +249,10 @@ package struct InvitationRequest: Codable, Hashable, Sendable {
     package var expires: String?
     /// Whether each machine has to wait for the admin's approval. Valid only without `uses` and `expires`.
     package var needsApproval: Bool?
+    /// The machine to remove, whose place the invitation fills. Valid only with `expires` and `force`.
+    package var replace: String?
+    /// Whether to replace a machine that is alive.
+    package var force: Bool?
     package var dryRun: Bool?
 
     package init(groups: [String]? = nil, uses: Int? = nil, expires: String? = nil, dryRun: Bool? = nil) {

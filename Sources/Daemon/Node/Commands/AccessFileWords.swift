@@ -60,11 +60,13 @@ struct AccessFileWords {
         guard view.memberIDs.contains(node) else { throw view.describe(AccessError.notMember(node)) }
         // Any newcomer can call itself like a removed machine, and would get that machine's rules.
         let removed = names.removed(text)
-        guard removed.isEmpty || removed.contains(where: { roster.successor(of: $0) == node }) else {
-            throw ControlError(
-                .conflict, "a removed machine was called \(quoted(text)); if you mean the present one, write \(node)")
+        guard let previous = removed.min(), !removed.contains(where: { roster.successor(of: $0) == node }) else {
+            return node
         }
-        return node
+        throw ControlError(
+            .conflict,
+            "a removed machine was called \(quoted(text)); if \(node.short) has taken its place, run `leasectl node approve "
+                + "\(node) --replace \((roster.successor(of: previous) ?? previous).short)`, or else write \(node)")
     }
 
     private func unknown(_ text: String) -> ControlError {

@@ -54,6 +54,7 @@ package struct AccessOperations: Sendable {
 
     /// - Parameter seed: random, and the secret of the invitation.
     package func invite(_ request: InvitationRequest, seed: [UInt8]) throws -> Decision<AccessResult> {
+        if let word = request.replace { return try invite(replacing: word, request, random: seed) }
         if request.needsApproval == true { return try inviteForApproval(request, seed: seed) }
         let (groups, uses) = (try Self.groups(request.groups ?? []), request.uses ?? 1)
         guard (1...Self.maxUses).contains(uses) else {
@@ -91,16 +92,58 @@ package struct AccessOperations: Sendable {
         return announce(invitation, seed: seed, proposal)
     }
 
-    private func announce(_ invitation: Roster.Invitation, seed: [UInt8], _ proposal: RosterProposal)
+    private func invite(replacing word: String, _ request: InvitationRequest, random: [UInt8]) throws
         -> Decision<AccessResult>
     {
+        guard request.groups ?? [] == [], request.uses == nil, request.needsApproval != true else {
+            throw ControlError(
+                .badRequest,
+                "--replace admits one machine into the former one's groups; leave --group, --uses and --needs-approval out"
+            )
+        }
+        let expires = (request.expires ?? "24h").trimmed
+        let validity = try Self.validity(expires)
+        let seed = Array(random.dropLast(JoinToken.replacementMark.count)) + JoinToken.replacementMark
+        let key = try crypto.publicKey(ofSeed: seed)
+        let node = try view.machine(toVacate: word)
+        let time = try view.ledger.time(at: view.now)
+        var invitation = Roster.Invitation(key: key, uses: 0, expires: validity.map { time + $0 })
+        invitation.state = .needsApproval
+        var proposal = try RosterProposal(
+            .vacate(node, for: invitation, name: word.trimmed), in: view, dryRun: request.dryRun)
+        guard let roster = proposal.roster, let vacancy = roster.vacancy(of: invitation.id),
+            let name = roster.machines[vacancy]?.name
+        else { throw view.describe(AccessError.notMember(node)) }
+        let relaying = view.notes(onLosingRelay: node, isReplaced: true)
+        if view.gossip.isLive(node), request.force != true {
+            let warning = "\(view.label(of: node)) is alive, and would be cut off at once"
+            if request.dryRun != true { try Consent.sparingContainers.check(([warning] + relaying).summary) }
+            proposal.result.notes.append("this needs --force, because the machine is alive")
+        }
+        // The place keeps its traffic, but the machine does not.
+        if proposal.result.traffic == [] { proposal.result.traffic = nil }
+        proposal.result.message =
+            "invitation \(invitation.id.hexadecimal) admits one machine in place of \(name)"
+            + (validity == nil ? ", until it is cancelled" : ", within \(expires)")
+        if !node.isVacancy, view.roster?.hasRemoved(node) == false {
+            proposal.result.notes += view.notes(onRemoving: node, in: roster) + relaying
+            proposal.result.notes += view.notes(onUndoingRemovalOf: node)
+        }
+        proposal.result.notes.append("the new machine joins as soon as this admin is reachable")
+        return announce(invitation, seed: seed, proposal, name: name)
+    }
+
+    /// - Parameter name: the name that the join command gives to the machine.
+    private func announce(
+        _ invitation: Roster.Invitation, seed: [UInt8], _ proposal: RosterProposal, name: String = ""
+    ) -> Decision<AccessResult> {
         var proposal = proposal
         proposal.result.notes += view.notes(onGroups: invitation.groups)
         return proposal.decision.amended { result, view in
             guard !result.dryRun, let token = view.token(withSeed: seed) else { return }
             result.invitation = invitation.id.hexadecimal
             result.token = token.text
-            result.command = view.joinCommand(token)
+            result.command = view.joinCommand(token, name: name)
         }
     }
 
@@ -141,7 +184,7 @@ package struct AccessOperations: Sendable {
         let claimed = view.gossip.access?.waiting.last { $0.nodeID == node }?.previous
         var result = proposal.result
         result.message = "\(view.label(of: node)) is listed\(result.changed ? "" : " already")"
-        if let replaced {
+        if let replaced, !replaced.isVacancy {
             result.message += " in place of \(view.label(of: replaced)), which is removed"
         } else if let claimed, view.roster?.machines[claimed] != nil {
             result.notes.append(
@@ -175,10 +218,12 @@ package struct AccessOperations: Sendable {
         } else {
             proposal = try RosterProposal(
                 .remove(node), in: view, dryRun: request.dryRun, sparesContainers: request.force != true)
-            let ending = proposal.result.changed ? ", and the cluster gets a new key" : " already"
+            let rotation = node.isVacancy ? "" : ", and the cluster gets a new key"
+            let ending = proposal.result.changed ? rotation : " already"
             proposal.result.message = "\(label) is removed\(ending)"
         }
         if let roster = proposal.roster { proposal.result.notes += view.notes(onRemoving: node, in: roster) }
+        proposal.result.notes += view.notes(onLosingRelay: node)
         proposal.result.notes += view.notes(onUndoingRemovalOf: node)
         return proposal.decision
     }

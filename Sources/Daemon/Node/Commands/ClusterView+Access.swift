@@ -1,6 +1,7 @@
 internal import Access
 internal import Addressing
 package import ControlAPI
+internal import Formats
 internal import Gossip
 internal import Inspection
 internal import Keys
@@ -123,7 +124,12 @@ extension ClusterView {
 
     private var approval: String { commandOnAdmin("node approve \(gossip.nodeID)") }
 
-    /// The same, in the place of the machine that this disk has belonged to, if there is one.
+    /// The option that gives this machine the place for which it was invited. Empty after an ordinary invitation.
+    private var replacing: String {
+        setup.configuration.token?.isReplacement == true ? " --replace \(setup.firstRecord.name.asShellWord)" : ""
+    }
+
+    /// The same as `approval`, in the place of the machine that this disk has belonged to, if there is one.
     private var approvalAsSuccessor: String {
         approval + (gossip.access?.previousSelf.map { " --replace \($0.short)" } ?? "")
     }
@@ -144,7 +150,8 @@ extension ClusterView {
                 "\(.leasectl) access recover -", note: "only to make this machine the admin; it reads the recovery code"
             )
         }
-        let option: String = reason == .removed ? " --undo-removal" : previous.map { " --replace \($0.short)" } ?? ""
+        let option: String =
+            reason == .removed ? " --undo-removal" : previous.map { " --replace \($0.short)" } ?? replacing
         let place = Fix.Peer(node: "the admin", instance: adminInstance.name)
         return Fix.run("\(.leasectl) node approve \(gossip.nodeID.description)\(option)").on(place)
             .noting("if this machine should be a member")
@@ -162,7 +169,8 @@ extension ClusterView {
     }
 
     func describe(_ reason: Refusal.Reason, by member: Endpoint) -> String {
-        let fix = "run on the admin `\(approval)`, or join with a new line from `\(commandOnAdmin("invite"))`"
+        let fix =
+            "run on the admin `\(approval)\(replacing)`, or join with a new line from `\(commandOnAdmin("invite"))\(replacing)`"
         let why =
             switch reason {
             case .removed:
@@ -172,6 +180,8 @@ extension ClusterView {
                 "it has no invitation; to replace a lost admin, run here: \(recovery) -; otherwise \(fix)"
             case .notInvited:
                 "the cluster admits only invited machines, and no longer takes keys or felt1 tokens; \(fix)"
+            case .needsApproval where setup.configuration.token?.isReplacement == true:
+                "it waits for the admin, which lets it in by itself; if the admin is on, run there: \(approval)"
             case .needsApproval: "it waits for approval; run on the admin: \(approval)"
             case .spent: "its invitation is used up; \(fix)"
             case .expired: "its invitation has expired; \(fix)"
@@ -189,6 +199,16 @@ extension ClusterView {
             previous.map { RosterDifference(from: $0, to: roster, table: table, dropped: dropped).words().all } ?? []
         let summary = effects.isEmpty ? "the admin is \(name(of: roster.admin))" : effects.summary
         return "version \(roster.version) of the roster applies: \(summary)"
+    }
+
+    /// Says why a removed machine cannot be named, and what to do instead.
+    private func describeRemoval(of node: NodeID) -> String {
+        let undoing = "if the removal was a mistake, run: leasectl node approve \(node) --undo-removal"
+        if let successor = roster?.successor(of: node), roster?.machines[successor] != nil {
+            return "\(label(of: node)) is replaced; name \(label(of: successor)) instead, or \(undoing)"
+        }
+        let replacing = "to put another machine in its place, run `leasectl invite --replace \(node.short)`"
+        return "\(label(of: node)) is removed; name a member, or \(replacing)" + (node.isVacancy ? "" : "; \(undoing)")
     }
 
     func describe(_ error: AccessError) -> ControlError {
@@ -209,11 +229,7 @@ extension ClusterView {
         case .removesItself:
             ControlError(
                 .conflict, "the admin does not remove itself: run this on another machine, with the recovery code")
-        case .wasRemoved(let node):
-            ControlError(
-                .conflict,
-                "\(label(of: node)) is removed; name a member, or if the removal was a mistake, run: "
-                    + "leasectl node approve \(node) --undo-removal")
+        case .wasRemoved(let node): ControlError(.conflict, describeRemoval(of: node))
         case .wasReplaced(let node, let successor):
             ControlError(
                 .conflict,

@@ -46,8 +46,11 @@ extension ClusterView {
         return token
     }
 
-    func joinCommand(_ token: JoinToken) -> String {
-        "echo \(token.text) | sudo feltd up\(usableIPv6Pool == nil ? "" : " --ipv6") --join -"
+    /// - Parameter name: empty if the machine keeps its own name.
+    func joinCommand(_ token: JoinToken, name: String = "") -> String {
+        // A name may begin with a dash.
+        let naming = name.isEmpty ? "" : " --name\(name.hasPrefix("-") ? "=" : " ")\(name.asShellWord)"
+        return "echo \(token.text) | sudo feltd up\(usableIPv6Pool == nil ? "" : " --ipv6")\(naming) --join -"
     }
 
     func checkRemoval(of node: NodeID, _ request: MachineRequest) throws(ControlError) {
@@ -70,11 +73,12 @@ extension ClusterView {
         let open = roster.invitations.filter { $0.state == .open }.map(\.id.hexadecimal)
         let risk = "it can return with an open invitation that it has seen; if in doubt, cancel \(open.listed(8))"
         let users = roster.removal(of: node)?.invitation.map { notes(onUsersOf: $0, in: roster) } ?? []
-        return users + (open.isEmpty ? [] : [risk]) + notes(onLosingRelay: node)
+        return users + (open.isEmpty ? [] : [risk])
     }
 
     /// How to take a removal back, and when the machine learns of it.
     func notes(onUndoingRemovalOf node: NodeID) -> [String] {
+        if node.isVacancy { return ["to take this back: leasectl invite --replace \(node.short)"] }
         let isAbsent = roster?.machines[node] != nil && !gossip.isLive(node)
         return (isAbsent ? ["it is not heard now, and stays cut off when it returns"] : [])
             + ["to take this back: leasectl node approve \(node) --undo-removal"]
@@ -104,7 +108,7 @@ extension ClusterView {
             }
     }
 
-    private func notes(onLosingRelay relay: NodeID) -> [String] {
+    func notes(onLosingRelay relay: NodeID, isReplaced: Bool = false) -> [String] {
         let others = (gossip.ledger?.table.all.map(\.record) ?? []).filter { $0.nodeID != relay }
         // Machines behind NAT need a reachable member to find each other again, even if their path is direct now.
         let isOnlyMeetingPoint =
@@ -113,9 +117,12 @@ extension ClusterView {
             $0 != gossip.nodeID && (isOnlyMeetingPoint || gossip.path(to: $0, at: now)?.path.relay == relay)
         }
         guard !dependent.isEmpty else { return [] }
+        let flag = gossip.ledger?.table[relay]?.record.publicName.map { ", and --public-ip \($0)" } ?? ""
+        let advice =
+            isReplaced ? "give the new machine its address\(flag)" : "first invite a machine that all can reach"
         return [
             "it relays to \(dependent.map(name).sorted().listed(8)); unless they reach another member, they are cut off "
-                + "and do not hear of the removal, so first invite a machine that all can reach"
+                + "and do not hear of the removal, so \(advice)"
         ]
     }
 

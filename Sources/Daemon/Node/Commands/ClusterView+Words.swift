@@ -49,7 +49,10 @@ extension ClusterView {
             let hasName = present.remove(successor) != nil
             if present.isEmpty, mayBeRepetition || hasName && removed.isEmpty { return successor }
         }
-        if present.isEmpty { return try pick(word, from: removed, prefersLive: nil) }
+        if present.isEmpty {
+            let latest = removed.filter { roster.removal(of: $0)?.successor.map(removed.contains) != true }
+            return try pick(word, from: latest, prefersLive: nil)
+        }
 
         // A listed machine that has renamed itself owns the name only once the admin has listed that.
         let owners = present.filter { listed.contains($0) || roster.machines[$0] == nil }
@@ -58,7 +61,10 @@ extension ClusterView {
             throw ControlError(
                 .notFound, "\(quoted(word)) is a group; for the machine that calls itself so, give \(ids)")
         }
-        let hasSuccessor = owners.contains { (roster.machines[$0]?.name ?? word).lowercased() == word.lowercased() }
+        let hasSuccessor = owners.contains { owner in
+            (roster.machines[owner]?.name ?? word).lowercased() == word.lowercased()
+                || removed.contains { roster.successor(of: $0) == owner }
+        }
         if !removed.isEmpty, mayBeRepetition || !hasSuccessor && prefersLive != true {
             throw ControlError(
                 .conflict,
@@ -144,6 +150,33 @@ extension ClusterView {
             throw ControlError(
                 .conflict, "\(label(of: node)) is alive, so no machine has taken its place; stop or remove it first")
         }
+        return node
+    }
+
+    /// The machine or vacancy of `invite --replace`. A successor is found only by its ID, because the command may be a
+    /// repetition.
+    func machine(toVacate text: String) throws(ControlError) -> NodeID {
+        try checkAdmin()
+        guard let roster else { throw describe(AccessError.notManaged) }
+        let names = RosterNames(roster)
+        let predecessor = names.removed(text.trimmed).sorted().first { node in
+            roster.successor(of: node).map(names.listed(text.trimmed).contains) == true
+        }
+        let named = if let predecessor { predecessor } else { try machine(text, for: .removal) }
+        let node = roster.successor(of: named) ?? named
+        guard node != roster.admin else {
+            throw ControlError(
+                .conflict,
+                "\(label(of: node)) is the admin; to replace it, run on the new machine the recovery line, and then: "
+                    + "leasectl access recover -")
+        }
+        guard node == named || node.isVacancy || roster.hasRemoved(node) else {
+            throw ControlError(
+                .conflict,
+                "\(label(of: node)) has taken that place already; to replace this machine too, run: "
+                    + "leasectl invite --replace \(node.short)")
+        }
+        guard memberIDs.contains(node) || roster.hasRemoved(node) else { throw describe(AccessError.notMember(node)) }
         return node
     }
 

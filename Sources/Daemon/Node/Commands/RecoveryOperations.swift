@@ -145,8 +145,8 @@ extension ClusterView {
 
     /// Whether this node gossips with the cluster as a member, or is all of it.
     fileprivate var isInTouch: Bool {
-        guard let roster, accessStatus?.refusal == nil, gossip.access?.isOutside == false else { return false }
-        return gossip.isSynchronised || roster.machines.count == 1 && memberIDs.count == 1
+        guard roster != nil, accessStatus?.refusal == nil, gossip.access?.isOutside == false else { return false }
+        return gossip.isSynchronised || memberIDs.count { !$0.isVacancy } == 1
     }
 
     fileprivate func recoveryPlan(_ seed: [UInt8], usesLocalCopy: Bool) throws(ControlError) -> RecoveryPlan {
@@ -175,7 +175,7 @@ extension ClusterView {
 
     /// The other members, without the admin.
     private func others(in plan: RecoveryPlan) -> Set<NodeID> {
-        let nodes = isInTouch ? gossip.ledger?.table.all.map(\.nodeID) ?? [] : Array(plan.newest.machines.keys)
+        let nodes = isInTouch ? gossip.ledger?.table.all.map(\.nodeID) ?? [] : plan.newest.machineIDs
         return Set(nodes).subtracting([plan.newest.admin, gossip.nodeID])
     }
 
@@ -247,5 +247,5 @@ extension ClusterView {
         "\(quoted(name(of: node, in: roster))) (\(node.short))"
     }
 
-    var recoveryLine: String? { token(withSeed: nil).map(joinCommand) }
+    var recoveryLine: String? { token(withSeed: nil).map { joinCommand($0) } }
 }

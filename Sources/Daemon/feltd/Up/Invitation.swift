@@ -89,6 +89,13 @@ struct Invitation {
         guard let own = roster.machines.first(where: { $0.nodeID == status.nodeID }), own.invitation != id,
             let invitation = roster.invitations.first(where: { $0.id == id })
         else { return nil }
+        if let name = invitation.replaces {
+            return """
+                this machine was a member already, so it has not taken the place of \(name.shown). To do that, run on \
+                \((roster.admin ?? "the admin").shown):
+                  sudo leasectl node approve \(status.nodeID.short) --replace \(name.shown.asShellWord)
+                """
+        }
         let missing = invitation.groups.filter { !own.groups.contains($0) }
         guard !missing.isEmpty else { return nil }
         return """

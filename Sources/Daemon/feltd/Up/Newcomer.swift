@@ -91,6 +91,11 @@ struct Newcomer {
     /// The members refuse such a machine until it has been made the admin, so their refusal is no failure.
     private var hasRecoveryLine: Bool { isJoining && settings.token?.isRecoveryLine == true }
 
+    /// Whether the machine replaces another, and the admin has yet to hear of it.
+    private func awaitsAdmin(_ status: StatusInfo?) -> Bool {
+        status?.access?.approval != nil && settings.token?.isReplacement == true
+    }
+
     /// Asks feltd until the goal is reached, the machine is refused or has left, or a minute is over.
     /// - Parameter end: another reason to stop waiting. Nil if there is none.
     /// - Returns: the last answer.
@@ -104,7 +109,7 @@ struct Newcomer {
             if isReached(seen) || staysAway(seen.status) { return seen }
             if let last = end() { return last }
             // The first refusal may come from a member that is behind.
-            if seen.state != .refused { notRefusedAt = .now }
+            if seen.state != .refused || awaitsAdmin(seen.status) { notRefusedAt = .now }
             if now - notRefusedAt > .seconds(2) || now - start > Self.startTimeout { return seen }
             if now - start > .seconds(5), !hasExplained {
                 Self.explain("waiting for up to a minute: \(problem(seen))")
@@ -164,7 +169,7 @@ struct Newcomer {
         if hasRecoveryLine, let access = status.access, access.refusal != nil || access.version == nil && !awaitsTests {
             return .success(Self.recoveryGreeting)
         }
-        if let approval = status.access?.approval {
+        if let approval = status.access?.approval, !awaitsAdmin(status) {
             return .success("This machine waits for approval. To let it in, run on the admin:\n  \(approval)")
         }
         if let refusal = status.access?.refusal { return .failure(StartFailure(refusal)) }

@@ -167,14 +167,20 @@ struct InviteCommand: ParsableCommand {
     static let configuration = CommandConfiguration(
         commandName: "invite", abstract: "Print the line with which a machine joins a managed cluster.",
         usage:
-            "leasectl invite [--group <group>] [--uses <count>] [--expires <duration|never>]\nleasectl invite --needs-approval [--group <group>]\nleasectl invite cancel <id>",
+            "leasectl invite [--group <group>] [--uses <count>] [--expires <duration|never>]\nleasectl invite --needs-approval [--group <group>]\nleasectl invite --replace <node> [--force] [--expires <duration|never>]\nleasectl invite cancel <id>",
         subcommands: [CreateInvitation.self, CancelInvitation.self], defaultSubcommand: CreateInvitation.self)
 }
 
 struct CreateInvitation: ParsableCommand {
     static let configuration = CommandConfiguration(
         commandName: "create", abstract: "Make an invitation, which admits machines even while the admin is off.",
-        discussion: "Example: leasectl invite create --group shops --uses 5 --expires 7d")
+        discussion: """
+            With --replace, the former machine is shut out at once, and its subnet, groups and rules wait for the machine \
+            that uses the invitation. That machine joins only while the admin is on. Until then, repeating the command \
+            prints a new join command, and cancels the earlier one.
+
+            Example: leasectl invite create --group shops --uses 5 --expires 7d
+            """)
     @OptionGroup var operation: OperationOptions
     @Option(help: ArgumentHelp("Put the machines into this group. May be repeated.", valueName: "group"))
     var group: [String] = []
@@ -186,8 +192,15 @@ struct CreateInvitation: ParsableCommand {
     var expires: String?
     @Flag(help: "For images: admit nobody, and never expire. Each machine waits for `leasectl node approve`.")
     var needsApproval = false
+    @Option(
+        help: ArgumentHelp("Remove that machine, and invite one machine into its place.", valueName: "node"),
+        completion: Completion.nodes)
+    var replace: String?
+    @Flag(help: "With --replace: proceed even if the machine is alive.")
+    var force = false
 
     func validate() throws {
+        if force, replace == nil { throw ValidationError("--force is for --replace; leave it out") }
         guard needsApproval, uses != nil || expires != nil else { return }
         throw ValidationError("--needs-approval admits nobody and never expires; leave --uses and --expires out")
     }
@@ -196,6 +209,8 @@ struct CreateInvitation: ParsableCommand {
         var request = InvitationRequest(
             groups: group.flatMap(entries), uses: uses, expires: expires, dryRun: operation.dryRun)
         if needsApproval { request.needsApproval = true }
+        request.replace = replace
+        request.force = force ? true : nil
         try operation.run(ControlMethods.invite, request)
     }
 }
@@ -220,7 +235,8 @@ struct RemoveNode: ParsableCommand {
     static let configuration = CommandConfiguration(
         commandName: "remove", abstract: "Shut a machine out of a managed cluster.",
         discussion: """
-            Use it for a stolen or retired machine of a managed cluster. In an open cluster, see `node ban`.
+            Use it for a stolen or retired machine of a managed cluster. It deletes the machine's rules: to keep them for \
+            a new machine, use `leasectl invite --replace` instead. In an open cluster, see `node ban`.
 
             Unlists it, closes its invitation and changes the key in one step, and names the machines that have not \
             heard of it yet. Run it again to see them later. `node approve --undo-removal` takes it back. To remove the \

@@ -103,7 +103,7 @@ extension GlobalOptions {
             rows: rows)
         let more = info.moreWaiting == true ? "More machines wait than these. They appear as you approve others.\n" : ""
         let claimed = Set(info.machines.filter { $0.knock != nil && $0.state != .removed }.map(\.node))
-        let absent = info.machines.filter { $0.state == .listed && $0.liveness?.isLive != true }
+        let absent = info.machines.filter { [.listed, .vacant].contains($0.state) && $0.liveness?.isLive != true }
         let notes = absent.filter { claimed.contains($0.node) }.map {
             "For \(quoted($0.node)): \(AccessInfo.note(onReplacing: $0.nodeID)).\n"
         }
@@ -142,7 +142,8 @@ extension GlobalOptions {
             rows: info.invitations.map { invitation in
                 let expires = invitation.expiresInSeconds.map { $0 == 0 ? "expired" : "in \(shortAge($0))" }
                 let limit = invitation.needsApproval == true ? "approved" : "of \(invitation.uses)"
-                return [invitation.id, list(invitation.groups), "\(invitation.used) \(limit)", expires ?? "never"]
+                let groups = invitation.replaces.map { "as \($0)" } ?? list(invitation.groups)
+                return [invitation.id, groups, "\(invitation.used) \(limit)", expires ?? "never"]
             })
         let recovered = info.generation ?? 1 > 1 ? " (after a recovery)" : ""
         let rules = info.rules.map { "allow \($0.from) \($0.to) \(TypedServices.words(for: $0.services))".shown + "\n" }

@@ -16,6 +16,8 @@ struct AccessScenario {
     enum Command: Hashable {
         /// Removes the thief, and also its second identity if that is listed: `node remove` names it.
         case removeThief
+        /// Invites a machine into the thief's place.
+        case replaceThief
         case remove(Int)
         /// Takes the machine's removal back.
         case readmit(Int)
@@ -48,6 +50,10 @@ struct AccessScenario {
     var hasNewcomer = false
     /// Whether the thief holds the line of an image, which needs approval.
     var hasImageLine = false
+    /// How many machines hold the invitation of `replaceThief`.
+    var heirs = 0
+    /// Whether that command has happened before the admin's disk was copied.
+    var beginsVacant = false
 
     static let rotations = AccessScenario(
         name: "access: removal and rotations", loot: .listedMachine, commands: [.removeThief, .rotate(1), .rotate(2)])
@@ -81,6 +87,17 @@ struct AccessScenario {
             commands: [.removeThief, .restoreAdmin, .remove(2)]),
         AccessScenario(
             name: "access: stolen admin, two recoveries", loot: .admin, commands: [.recover(0), .recover(1)]),
+        AccessScenario(
+            name: "access: two machines ask for one place", loot: .listedMachine, commands: [.replaceThief], heirs: 2),
+        AccessScenario(
+            name: "access: a replacement beside a recovery", loot: .listedMachine,
+            commands: [.replaceThief, .loseAdmin(hasBackup: true), .rebuildAdmin], heirs: 1),
+        AccessScenario(
+            name: "access: a replacement beside a restored disk", loot: .listedMachine,
+            commands: [.replaceThief, .restoreAdmin], heirs: 1),
+        AccessScenario(
+            name: "access: a restored admin fills a place again", loot: .listedMachine, commands: [.restoreAdmin],
+            heirs: 2, beginsVacant: true),
     ]
 
     static let deep = [

@@ -16,6 +16,8 @@ struct AccessSearch {
         case staysBehind = "A3: a member meets a member with a later roster, and does not catch up"
         case diverges = "A4: the members meet again and again, and keep different rosters"
         case locksOut = "A5: an honest machine reaches a member, and the admin cannot let it in"
+        case losesPlace = "A6: the rule of a replaced machine does not belong to exactly one listed machine"
+        case fillsPlaceWrongly = "A7: an invitation that replaces a machine lets a second machine in, or the thief"
     }
 
     private struct World: Hashable {
@@ -43,7 +45,11 @@ struct AccessSearch {
     }
 
     private static let stolen = 4
-    private static let seeds = (thief: ModelCryptography.seed(101), newcomer: ModelCryptography.seed(102))
+    private static let seeds = (
+        thief: ModelCryptography.seed(101), newcomer: ModelCryptography.seed(102), heir: ModelCryptography.seed(103)
+    )
+    /// The indexes of the machines that can hold the invitation into the thief's place.
+    private static let heirs = [5, 6]
 
     private let scenario: AccessScenario
     private let mutant: AccessMutant?
@@ -55,6 +61,7 @@ struct AccessSearch {
     private var moves: [Int: [Move: Int]] = [:]
     private var meetings: [[Int]: [Int]] = [:]
     private var admissions: [[Int]: Bool] = [:]
+    private var knocks: [[Int]: Int] = [:]
     private var first: [Int] = []
 
     private(set) var states = 0
@@ -100,16 +107,33 @@ struct AccessSearch {
             line.state = .needsApproval
             admin.change(.invite(line))
         }
+        if scenario.heirs > 0 { admin.change(.allow(Self.rule(for: thief.nodeIDs[0]))) }
+        if scenario.beginsVacant { admin.change(Self.replacement(of: thief.nodeIDs[0])) }
         var disks = (0...2).map { index in
             var member = start(AccessMachine(index: index, records: records))
             if index != admin.index { admin.call(&member) }
             return index == admin.index ? admin.disk : member.disk
         }
-        if scenario.hasNewcomer, let anchor = admin.tracker.anchor, case let identity = AccessMachine.identity(3) {
-            let voucher = ModelCryptography(identity).voucher(for: identity.nodeID, invitationSeed: Self.seeds.newcomer)
-            disks.append(AccessMachine(index: 3, state: AccessState(anchor: anchor, voucher: voucher)))
+        func add(_ index: Int, holding seed: [UInt8]) {
+            guard let anchor = admin.tracker.anchor else { return }
+            let identity = AccessMachine.identity(index)
+            let voucher = ModelCryptography(identity).voucher(for: identity.nodeID, invitationSeed: seed)
+            disks.append(AccessMachine(index: index, state: AccessState(anchor: anchor, voucher: voucher)))
         }
+        if scenario.hasNewcomer { add(3, holding: Self.seeds.newcomer) }
+        for index in Self.heirs.prefix(scenario.heirs) { add(index, holding: Self.seeds.heir) }
         return disks
+    }
+
+    private static func replacement(of node: NodeID) -> AccessChange {
+        var invitation = Roster.Invitation(key: seeds.heir, uses: 0)
+        invitation.state = .needsApproval
+        return .vacate(node, for: invitation)
+    }
+
+    /// The rule that passes from the stolen machine to its successor.
+    private static func rule(for node: NodeID) -> AllowRule {
+        AllowRule(from: .all, to: .machine(node), services: [.icmp])
     }
 
     // MARK: Steps
@@ -129,7 +153,33 @@ struct AccessSearch {
                 if next != world { found.append((looted(next), { "m\(index) meets m\(other)" })) }
             }
         }
+        for heir in world.disks.indices.suffix(scenario.heirs) {
+            for member in 0...2 {
+                var next = world
+                next.disks[0] = hearKnock(of: world.disks[heir], at: world.disks[member], on: world.disks[0])
+                if next != world { found.append((looted(next), { "m0 hears the knock of m\(heir) at m\(member)" })) }
+            }
+        }
         return found
+    }
+
+    /// Returns the admin's disk after it has reviewed a knock. It keeps the waiting machines only in memory.
+    private mutating func hearKnock(of guestDisk: Int, at memberDisk: Int, on adminDisk: Int) -> Int {
+        let disks = [guestDisk, memberDisk, adminDisk]
+        if let known = knocks[disks] { return known }
+        var guest = start(machines[guestDisk].disk)
+        var member = start(machines[memberDisk].disk)
+        var admin = start(machines[adminDisk].disk)
+        if memberDisk == adminDisk {
+            guest.call(&admin)
+        } else {
+            guest.call(&member)
+            member.report(to: &admin)
+        }
+        admin.review()
+        let next = intern(admin.disk)
+        knocks[disks] = next
+        return next
     }
 
     private func possibleMoves(on index: Int, _ world: World) -> [Move] {
@@ -182,6 +232,7 @@ struct AccessSearch {
         let alias: [AccessChange] = roster.machines[thief.nodeIDs[1]] == nil ? [] : [.remove(thief.nodeIDs[1])]
         return switch command {
         case .removeThief: [.remove(thief.nodeIDs[0])] + alias
+        case .replaceThief: [Self.replacement(of: thief.nodeIDs[0])]
         case .recover: [.recover(recoverySeed: SimulatedCluster.recoverySeed, removing: thief.nodeIDs[0])] + alias
         case .remove(let index): [.remove(AccessMachine.identity(index).nodeID)]
         case .readmit(let index): [.approve(AccessMachine.identity(index).nodeID, undoingRemoval: true)]
@@ -244,12 +295,26 @@ struct AccessSearch {
             }
             let isThiefAdmin = scenario.loot == .admin && edition.stamp.generation == 1
             if !isThiefAdmin, revokes || edition.keys == [Thief.ownKey] { faults.append(.othersRemove) }
+            if scenario.heirs > 0 { faults += checkPlace(on: machine) }
         }
         machines.append(
             Facts(
                 disk: disk, edition: machine.edition.flatMap(editions.firstIndex), opensToThief: opens, faults: faults))
         machineIndexes[disk] = machines.count - 1
         return machines.count - 1
+    }
+
+    /// - Parameter machine: after the thief's knocks.
+    private func checkPlace(on machine: RunningMachine) -> [Fault] {
+        var machine = machine
+        machine.review()
+        guard let roster = machine.tracker.roster else { return [] }
+        let holders = roster.machines.keys.filter { roster.rules.contains(Self.rule(for: $0)) }
+        let admitted = (Self.heirs.map { AccessMachine.identity($0).nodeID } + [thief.nodeIDs[1]]).filter {
+            roster.machines[$0] != nil
+        }
+        let isFilledRightly = admitted.isEmpty || admitted == holders && admitted != [thief.nodeIDs[1]]
+        return (holders.count == 1 ? [] : [.losesPlace]) + (isFilledRightly ? [] : [.fillsPlaceWrongly])
     }
 
     private mutating func check(_ world: World) -> [Fault] {

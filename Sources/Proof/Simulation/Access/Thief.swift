@@ -22,10 +22,10 @@ package struct Thief: Sendable {
 
     package var nodeIDs: [NodeID] { identities.map(\.nodeID) }
 
-    /// Returns the vouchers to try: none, the genuine voucher, and forgeries for the open invitations.
+    /// Returns the vouchers to try: none, the genuine voucher, and forgeries for the standing invitations.
     private func vouchers(for identity: LeaseLedger.Identity, _ roster: Roster) -> [Voucher?] {
         [nil, invitationSeed.map { crypto.voucher(for: identity.nodeID, invitationSeed: $0) }]
-            + roster.invitations.filter { $0.state == .open }.map {
+            + roster.invitations.filter(\.state.isStanding).map {
                 Voucher(for: identity.nodeID, invitationKey: $0.key, sign: identity.sign)
             }
     }

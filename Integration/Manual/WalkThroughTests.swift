@@ -32,6 +32,7 @@ final class WalkThrough {
         case database = "chain database"
         case query = "chain query"
         case rules = "chain rules"
+        case connections = "chain connections"
         case backup = "chain backup"
         case replace = "chain replace"
         case restore = "chain restore"
@@ -52,8 +53,8 @@ final class WalkThrough {
     private let lab: Lab
     private static let timeout = Duration.seconds(180)
     private var image: String { "\(lab.folder)/postgres.tar" }
-    /// The latest invitation that a step has printed.
-    private var token = ""
+    /// The latest join command that a step has printed.
+    private var joinCommand = ""
 
     init(_ lab: Lab) { self.lab = lab }
 
@@ -71,6 +72,14 @@ final class WalkThrough {
 
         try paste([.rules], on: hq)
         try await expectRules(db: db, shops: [(shop1, till1), (shop2, till2)])
+        let seen = try paste([.connections], on: hq)
+        #expect(seen.contains(/db\.hq +tcp\/5432 +open/))
+        #expect(seen.contains(/till\.shop2 +db\.hq +tcp\/7000 +denied/))
+        #expect(seen.contains("  allow shop2 db.hq tcp/7000"))
+        #expect(try shop2.paste("leasectl connections").output.contains(/db\.hq +tcp\/7000 +unanswered/))
+        #expect(try !hq.paste("leasectl list").output.contains("10.99."))
+        // A rule that names the machine must outlive it.
+        try hq.paste("echo allow hq till.shop2 tcp/7000 >>access.felt; leasectl access apply access.felt")
         // As `systemctl enable` does.
         let links = ["felt-alert", "felt-web"].map { "/etc/systemd/system/multi-user.target.wants/\($0).service" }
         for link in links {
@@ -79,11 +88,16 @@ final class WalkThrough {
         try paste([.backup], on: hq)
         try await waitUntil("feltd is back", hq.node.leasectl.status().peers.alive) { $0 == 2 }
 
+        let formerTill = till2.address
         try shop2.loseDisk()
+        try await waitUntil("shop2 is down", hq.node.leasectl.status().peers) { $0.alive + $0.suspect == 1 }
         try paste([.replace], on: hq)
-        shop2 = try await install("shop2", on: shop2.node)
+        try hq.paste("leasectl access apply access.felt | grep already")
+        shop2 = try await install("localhost", on: shop2.node)
         try paste([.join, .network], on: shop2)
         till2 = try await startTill(on: shop2)
+        #expect(till2.address == formerTill)
+        try hq.paste("leasectl access apply access.felt | grep already")
         try await expectRules(db: db, shops: [(shop1, till1), (shop2, till2)])
 
         // The backup is older than shop2's replacement, and lacks the present key.
@@ -121,13 +135,17 @@ final class WalkThrough {
         }
     }
 
-    private func paste(_ steps: [Step], on machine: InstalledMachine) throws {
+    /// - Returns: the last block's output.
+    @discardableResult private func paste(_ steps: [Step], on machine: InstalledMachine) throws -> String {
+        var output = ""
         for block in try steps.flatMap({ try DocumentationBlock.labelled($0.rawValue) }) {
-            let output = try machine.paste(block.text.replacing("felt2-Ap…", with: token)).output
-            if let printed = output.split(whereSeparator: \.isWhitespace).last(where: { $0.hasPrefix("felt2-") }) {
-                token = String(printed)
+            let text = block.text.replacing("echo felt2-Ap… | feltd up --join -", with: joinCommand)
+            output = try machine.paste(text).output
+            if let printed = output.split(separator: "\n").last(where: { $0.contains("echo felt2-") }) {
+                joinCommand = String(printed.replacing("sudo ", with: ""))
             }
         }
+        return output
     }
 
     // MARK: Machines and containers

@@ -93,7 +93,8 @@ final class WalkThrough {
         try await waitUntil("shop2 is down", hq.node.leasectl.status().peers) { $0.alive + $0.suspect == 1 }
         try paste([.replace], on: hq)
         try hq.paste("leasectl access apply access.felt | grep already")
-        shop2 = try await install("localhost", on: shop2.node)
+        #expect(joinCommand.contains("--name shop2"))
+        shop2 = try await install("shop2", on: shop2.node)
         try paste([.join, .network], on: shop2)
         till2 = try await startTill(on: shop2)
         #expect(till2.address == formerTill)

@@ -139,7 +139,9 @@ extension Up {
         if let setting = Setting.allCases.first(where: { getenv($0.environmentName) != nil }) {
             throw refuse("the service does not see \(setting.environmentName): give \(setting.flag) instead")
         }
-        if let setting = request.unset.union(given.keys).first(where: { variables[$0] != nil }) {
+        // A printed join command may repeat the name that an image has set.
+        let differing = request.unset.union(given.keys).filter { variables[$0].map { [$0] } != given[$0] }
+        if let setting = differing.first(where: { variables[$0] != nil }) {
             throw refuse(
                 "\(setting.environmentName) in \(ServiceFiles.environment) overrides \(setting.flag): remove that line first"
             )

@@ -22,9 +22,10 @@ check-ledger: build ## searches every order of events in small clusters
 check-mutants: build ## injects faults that the search must find
 	$(RELEASE)/check-ledger mutants
 
-# A search of the roster that takes longer than all of `quick access` together.
-check-restore: build ## searches the restore of an admin's disk
+# Searches of the roster that take longer than all of `quick access` together.
+check-restore: build ## searches the restore of an admin's disk, also beside a replacement
 	$(RELEASE)/check-ledger deep "admin's disk is restored"
+	$(RELEASE)/check-ledger deep "a replacement"
 
 # Simulates whole clusters on virtual time, with fixed seeds and a random one. A failing run prints the command that
 # repeats it.

@@ -89,6 +89,10 @@ struct AccessScenario {
             name: "access: stolen admin, two recoveries", loot: .admin, commands: [.recover(0), .recover(1)]),
         AccessScenario(
             name: "access: two machines ask for one place", loot: .listedMachine, commands: [.replaceThief], heirs: 2),
+    ]
+
+    static let deep = [
+        restored,
         AccessScenario(
             name: "access: a replacement beside a recovery", loot: .listedMachine,
             commands: [.replaceThief, .loseAdmin(hasBackup: true), .rebuildAdmin], heirs: 1),
@@ -96,12 +100,8 @@ struct AccessScenario {
             name: "access: a replacement beside a restored disk", loot: .listedMachine,
             commands: [.replaceThief, .restoreAdmin], heirs: 1),
         AccessScenario(
-            name: "access: a restored admin fills a place again", loot: .listedMachine, commands: [.restoreAdmin],
+            name: "access: a replacement that a restored admin repeats", loot: .listedMachine, commands: [.restoreAdmin],
             heirs: 2, beginsVacant: true),
-    ]
-
-    static let deep = [
-        restored,
         AccessScenario(
             name: "access: a removal is taken back beside a restored disk", loot: .listedMachine,
             commands: [.removeThief, .remove(2), .readmit(2), .restoreAdmin]),

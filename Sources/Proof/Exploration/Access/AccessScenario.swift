@@ -100,7 +100,7 @@ struct AccessScenario {
             name: "access: a replacement beside a restored disk", loot: .listedMachine,
             commands: [.replaceThief, .restoreAdmin], heirs: 1),
         AccessScenario(
-            name: "access: a replacement that a restored admin repeats", loot: .listedMachine, commands: [.restoreAdmin],
+            name: "access: a replacement twice, by a restored admin", loot: .listedMachine, commands: [.restoreAdmin],
             heirs: 2, beginsVacant: true),
         AccessScenario(
             name: "access: a removal is taken back beside a restored disk", loot: .listedMachine,

@@ -72,6 +72,21 @@ extension Integration {
             try await lab.waitKeys(lab.nodes, sealing: new, holding: [new])
         }
 
+        @Test func `a node that missed a rotation returns through a member that has restarted meanwhile`() async throws
+        {
+            let lab = try await Lab.cluster(nodes: 2)
+            let (member, absent) = (lab.nodes[0], lab.nodes[1])
+            let old = try member.leasectl.keys().sealing
+            try absent.stop()
+            let new = try member.leasectl.addKey()
+            try member.leasectl.must("key", "use", new.id, "--force")
+            // Each move skips numbers. After a restart, the other node does not believe the member's incarnation.
+            for _ in 0..<5 { try member.leasectl.must("move", "--force", "--wait") }
+            try await member.restart()
+            try await absent.bringUp()
+            try await lab.waitKeys(lab.nodes, sealing: new.id, holding: [old, new.id])
+        }
+
         @Test func `a machine at the address of a member that missed a rotation gets no warning`() async throws {
             let lab = try Lab(nodes: 2)
             try await lab.bringUpByToken()

@@ -478,7 +478,12 @@ package struct Node: Sendable {
             let sender = DatagramHeader.sender(of: datagram.bytes),
             !DatagramHeader.isForwarded(datagram.bytes), let peer = gossip.keyPeer(sender, at: datagram.source)
         else { return }
-        for effect in keyTracker.handle(.heard(peer, key: datagram.key), at: now) { carryOut(effect) }
+        let answers = keyTracker.handle(.heard(peer, key: datagram.key), at: now)
+        // The peer may not believe this node's incarnation before it has its record. That ends a roll call.
+        if !answers.isEmpty, let record = gossip.rollCall.last {
+            feedGossip(.carry([record], to: datagram.source), sealingWith: datagram.key)
+        }
+        for effect in answers { carryOut(effect) }
     }
 
     private mutating func mergeKeys(_ sealed: [UInt8], from sender: NodeID) {

@@ -42,7 +42,7 @@ if [ "$size" = quick ]; then
     "$program" uplink --machines 4 --metered 2 --case pages --limit 1 || failed=1
     "$program" uplink --machines 4 --metered 1 --case public-off --limit 3 || failed=1
 else
-    # About 25 minutes of one processor. The cost of a run grows with the square of its nodes, and more behind NAT.
+    # About an hour of one processor. The cost of a run grows with the square of its nodes, and more behind NAT.
     "$program" paths --runs 2 --seed "$random" || failed=1
     "$program" paths --scenario mixed --runs 60 --seed "$random" || failed=1
     "$program" paths --scenario power-cuts --runs 60 --seed "$random" || failed=1

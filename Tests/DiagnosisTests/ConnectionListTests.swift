@@ -96,6 +96,10 @@ import Testing
             flow("10.244.1.5", "10.244.2.2", 33_434),
             flow("10.244.2.0", "10.244.1.1", nil) { $0.protocolNumber = 1 },
             flow("10.244.2.1", "10.244.1.5", 5_432) { $0.status = 0x2 },
+            flow("10.244.1.0", "10.244.2.2", nil) {
+                $0.protocolNumber = 1
+                $0.status = 0
+            },
         ]
         #expect(list(flows, [try denial("10.244.2.1", "10.244.1.5", 5_432)]).connections().isEmpty)
         let alike = try [
@@ -152,6 +156,7 @@ import Testing
             .paragraphs(on: list([unanswered], denials + scan).connections())
         let rules = advice.flatMap { $0.split(separator: "\n") }.filter { $0.hasPrefix("  allow") }
         #expect(rules == ["  allow vps db.office icmp,tcp/5432", "  allow 33333333 office udp/53"])
+        #expect(advice.map { $0.contains("to office and all its containers") }.prefix(2) == [false, true])
         #expect(advice.last?.contains("run on vps:") == true)
     }
 

@@ -22,7 +22,7 @@ package struct ConnectionAdvice {
 
     private func rules(_ connections: [ConnectionInfo]) -> [String] {
         let denied = connections.filter { $0.state == .denied && AllowRule.Service(parsing: $0.service) != nil }
-        var wanted: [(sender: String, rule: String, services: [String])] = []
+        var wanted: [(ends: String, rule: String, services: [String])] = []
         var places: [String: Int] = [:]
         for connection in denied {
             guard let sender = book.machine(at: connection.fromAddress), !sender.isSelf,
@@ -33,7 +33,8 @@ package struct ConnectionAdvice {
             guard container?.guest != .client else { continue }
             let rule = "allow \(word(for: sender)) \(container.map { "\($0.name)." } ?? "")\(word(for: receiver))"
             let place = places[rule] ?? wanted.count
-            if place == wanted.count { wanted.append((sender.node, rule, [])) }
+            let reach = container == nil ? " to \(receiver.node) and all its containers" : ""
+            if place == wanted.count { wanted.append((sender.node + reach, rule, [])) }
             places[rule] = place
             if !wanted[place].services.contains(connection.service) {
                 wanted[place].services.append(connection.service)
@@ -41,9 +42,9 @@ package struct ConnectionAdvice {
         }
         // So many ports are a scan, and no service.
         let shown = wanted.filter { $0.services.count <= Self.maxRules }.prefix(Self.maxRules)
-        let paragraphs = shown.map { sender, rule, services in
+        let paragraphs = shown.map { ends, rule, services in
             let list = services.joined(separator: ",")
-            return "To allow \(list) from all containers of \(sender.shown), add this rule:\n  \(rule) \(list)"
+            return "To allow \(list) from all containers of \(ends.shown), add this rule:\n  \(rule) \(list)"
         }
         return paragraphs
             + (shown.count < wanted.count ? ["Further denials have no rule here; see `leasectl allow --help`."] : [])

@@ -53,6 +53,7 @@ package struct ConnectionList {
         }
         let age = timeouts.secondsSinceLastPacket(of: flow)
         guard !isProbe(ends), !isTestCall(ends) || flow.isAssured && age == 0 else { return nil }
+        guard flow.isAnswered || !isHopTest(ends) else { return nil }
         return Sample(ends: ends, state: flow.isAnswered ? .open : .unanswered, lastSeconds: age, bytes: flow.bytes)
     }
 
@@ -81,6 +82,12 @@ package struct ConnectionList {
         // feltd probes the machines' own addresses, and doctor pings them.
         let isFromFeltd = ends.protocolNumber == IPPROTO_UDP && ends.port.map(probePorts.contains) == true
         return isFromFeltd || Self.name(ofProtocol: ends.protocolNumber) == "icmp"
+    }
+
+    /// Whether doctor may have sent this ping. It goes to a peer's first container, and expires at the peer.
+    private func isHopTest(_ ends: Ends) -> Bool {
+        guard Self.name(ofProtocol: ends.protocolNumber) == "icmp", book.isOfMachine(ends.from) else { return false }
+        return book.owner(of: ends.to)?.subnet.base.advanced(by: 2) == ends.to.v4
     }
 
     /// Whether the source is the address from which a machine tests the ports of its peers' containers.

@@ -124,9 +124,12 @@ extension ClusterView {
 
     private var approval: String { commandOnAdmin("node approve \(gossip.nodeID)") }
 
-    /// The option that gives this machine the place for which it was invited. Empty after an ordinary invitation.
+    /// The option that gives this machine the place for which it was invited. Empty after an ordinary invitation, and if
+    /// another machine has the place.
     private var replacing: String {
-        setup.configuration.token?.isReplacement == true ? " --replace \(setup.firstRecord.name.asShellWord)" : ""
+        let isVacant =
+            setup.configuration.token?.isReplacement == true && gossip.access?.refusal(at: now)?.reason != .spent
+        return isVacant ? " --replace \(setup.firstRecord.name.asShellWord)" : ""
     }
 
     /// The same as `approval`, in the place of the machine that this disk has belonged to, if there is one.

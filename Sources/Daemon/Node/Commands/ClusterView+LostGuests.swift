@@ -12,7 +12,7 @@ extension ClusterView {
     /// it.
     /// - Parameter roster: after the change.
     func guestsCutOff(by difference: RosterDifference, in roster: Roster) -> [String] {
-        let departed = difference.cutOff.flatMap { guestsLost(with: $0, in: roster) }
+        let departed = difference.cutOff.filter { !$0.isVacancy }.flatMap { guestsLost(with: $0, in: roster) }
         // A client's configuration names the subnet. A device keeps working at its new address.
         let moved = difference.moves.flatMap { move in
             (publishedGuests(of: move.node) ?? []).filter { $0.kind == .client }.map { client in
@@ -29,7 +29,8 @@ extension ClusterView {
             // This disk has their list, but a client knows its machine by a key of the previous identity.
             return routing.guests.clients.map { "the client \($0.name) is cut off; here: \(Self.renewal(of: $0.name))" }
         }
-        let place = successor.map { $0 == nodeID ? "here" : "on \(name(of: $0))" } ?? "on a member"
+        let heir = successor.map { $0.isVacancy ? "the new \(machine)" : name(of: $0) }
+        let place = successor == nodeID ? "here" : "on \(heir ?? "a member")"
         guard let guests = publishedGuests(of: node) else {
             guard successor != nil, gossip.ledger?.table[node]?.record.guestMark != 0 else { return [] }
             return [

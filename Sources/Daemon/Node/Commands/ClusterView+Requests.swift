@@ -119,7 +119,10 @@ extension ClusterView {
         guard !dependent.isEmpty else { return [] }
         let flag = gossip.ledger?.table[relay]?.record.publicName.map { ", and --public-ip \($0)" } ?? ""
         let advice =
-            isReplaced ? "give the new machine its address\(flag)" : "first invite a machine that all can reach"
+
+            isReplaced
+            ? "give the new machine its address\(flag), or else run here and on each of them: feltd up --join NEW-ADDRESS"
+            : "first invite a machine that all can reach"
         return [
             "it relays to \(dependent.map(name).sorted().listed(8)); unless they reach another member, they are cut off "
                 + "and do not hear of the removal, so \(advice)"

@@ -91,8 +91,10 @@ struct Invitation {
         else { return nil }
         if let name = invitation.replaces {
             return """
-                this machine was a member already, so it has not taken the place of \(name.shown). To do that, run on \
-                \((roster.admin ?? "the admin").shown):
+                this machine was a member already, so it has not taken the place of \(name.shown). If the line was meant \
+                for another machine, take this one's name back:
+                  sudo feltd up --name \(own.node.shown.asShellWord)
+                If it is to take that place, run on \((roster.admin ?? "the admin").shown):
                   sudo leasectl node approve \(status.nodeID.short) --replace \(name.shown.asShellWord)
                 """
         }

@@ -27,7 +27,7 @@ import Testing
         (["device", "remove"], ["printer"]), (["device", "resume"], ["printer"]),
         (["client", "list"], []), (["client", "add"], ["laptop"]), (["client", "remove"], ["laptop"]),
         (["client", "resume"], ["laptop"]), (["alert"], []), (["key", "export"], []),
-        (["node", "accept-names"], ["alpha"]),
+        (["node", "accept-names"], ["alpha"]), (["connections"], []),
     ]
 
     private static func run(_ arguments: [String]) throws -> LeasectlRun {
@@ -59,7 +59,7 @@ import Testing
     private static let reading: Set = [
         "list", "ping", "members", "status", "graph", "top", "trace", "routes", "explain", "events", "token",
         "key list", "db check", "version", "names list", "names serve", "names watch", "access show", "device list",
-        "client list", "access export", "alert", "names wait", "key export",
+        "client list", "access export", "alert", "names wait", "key export", "connections",
     ]
     /// Commands that begin something which other nodes finish.
     private static let waiting: Set = [

@@ -479,7 +479,7 @@ package struct Node: Sendable {
             !DatagramHeader.isForwarded(datagram.bytes), let peer = gossip.keyPeer(sender, at: datagram.source)
         else { return }
         let answers = keyTracker.handle(.heard(peer, key: datagram.key), at: now)
-        // The peer may not believe this node's incarnation before it has its record. That ends a roll call.
+        // The peer may need this node's record to accept its incarnation. It is a roll call's last message.
         if !answers.isEmpty, let record = gossip.rollCall.last {
             feedGossip(.carry([record], to: datagram.source), sealingWith: datagram.key)
         }

@@ -12,7 +12,7 @@ internal import Terminal
 
 struct Connections: ParsableCommand {
     static let configuration = CommandConfiguration(
-        commandName: "connections", abstract: "Show who talks to whom, and what the allow rules deny.",
+        commandName: "connections", abstract: "Show this machine's open and denied connections.",
         discussion: """
             Shows the connections between this machine or its containers and other machines. It reads this machine's \
             kernel, and asks no other machine. Felt's own probes are left out.

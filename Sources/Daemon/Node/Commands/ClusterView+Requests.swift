@@ -119,7 +119,6 @@ extension ClusterView {
         guard !dependent.isEmpty else { return [] }
         let flag = gossip.ledger?.table[relay]?.record.publicName.map { ", and --public-ip \($0)" } ?? ""
         let advice =
-
             isReplaced
             ? "give the new machine its address\(flag), or else run here and on each of them: feltd up --join NEW-ADDRESS"
             : "first invite a machine that all can reach"

@@ -3,7 +3,7 @@ package import ControlAPI
 internal import Formats
 internal import LeaseLedger
 
-/// Says which rules would let the denied connections pass, and whom to ask about the unanswered ones.
+/// Suggests a rule for each denied connection, and names the receiving machine of each unanswered one.
 package struct ConnectionAdvice {
     private let book: AddressBook
     private let access: AccessInfo?

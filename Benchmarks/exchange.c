@@ -1,6 +1,7 @@
 // Runs TCP between pairs of network namespaces, in turns: round trips and connections like netperf's TCP_RR and TCP_CRR,
 // which Debian does not ship, or a stream. Each round gives all pairs one turn, in a new order. A turn prints the pair's
 // number and the microseconds for one round trip, connection or megabyte: in processor time of both ends, and on the clock.
+// The last column counts all exchanges so far, including those that warm up.
 //
 // Usage: exchange trips|connections|bytes ROUNDS SECONDS-A-TURN [CLIENT-NAMESPACE SERVER-NAMESPACE SERVER-ADDRESS]...
 #define _GNU_SOURCE
@@ -28,6 +29,7 @@ struct pair {
 
 static enum { TRIPS, CONNECTIONS, BYTES } kind;
 static char buffer[MEGABYTE / 8];
+static long exchanges;
 
 static double seconds_of(clockid_t clock) {
     struct timespec time;
@@ -65,6 +67,7 @@ static void exchange(const struct pair *pair) {
         if (write(connection, buffer, size) != size) err(1, "cannot send");
     }
     if (read(connection, buffer, 1) != 1) err(1, "no answer");
+    exchanges++;
     if (kind != CONNECTIONS) return;
     CHECK(read(connection, buffer, 1));
     close(connection);
@@ -116,7 +119,7 @@ static void take_turn(const struct pair *pair, double seconds) {
     long done = repeat(pair, seconds);
     double elapsed = seconds_of(CLOCK_MONOTONIC) - start;
     used = processor_time(pair) - used;
-    printf("%d %.3f %.3f\n", pair->number, used / done * 1e6, elapsed / done * 1e6);
+    printf("%d %.3f %.3f %ld\n", pair->number, used / done * 1e6, elapsed / done * 1e6, exchanges);
 }
 
 int main(int count, char **words) {

@@ -53,7 +53,7 @@ def take_turns(exchange: list[str], pairs: dict[str, Pair]) -> list[tuple[str, f
         ends += [f"/run/netns/{pair.pod(1)}", f"/run/netns/{space}", address]
     turns = []
     for line in run(*exchange, *ends).splitlines():
-        number, used, elapsed = line.split()
+        number, used, elapsed, _ = line.split()
         name = list(pairs)[int(number)]
         turns.append((name, float(used if is_charged(pairs[name]) else elapsed)))
     return turns

@@ -1,6 +1,7 @@
 # The measurements of Documentation/performance.md.
 
 .PHONY: bench-dataplane bench-join bench-release bench-names bench-uplink bench-gossip bench-gossip-scale idle-writes
+.PHONY: bench-relay
 
 # Runs in its own network namespaces for about twenty minutes. Prints the results and writes them as JSON.
 BENCH_PACKAGES = gcc libc6-dev iptables wireguard-tools systemd dnsmasq-base
@@ -27,6 +28,17 @@ bench-release: build $(lastword $(FORMER_FOLDERS))/feltd ## compares with the la
 	@$(call APT_INSTALL,$(BENCH_PACKAGES) serf python3-msgpack)
 	/usr/bin/python3 Benchmarks/release.py --programs $(RELEASE) --rounds $(BENCH_ROUNDS) \
 	    --former $(lastword $(FORMER))=$(lastword $(FORMER_FOLDERS))
+
+# Nebula and wireguard-go of Debian testing. Remove .build/rivals to get newer ones.
+RIVALS = .build/rivals/usr/bin/nebula
+$(RIVALS):
+	Benchmarks/unpack-rivals .build/rivals
+
+# Measures the relayed path of this build, the last release and Nebula, in turns. Takes about two minutes.
+bench-relay: build $(RIVALS) $(lastword $(FORMER_FOLDERS))/feltd ## what a relay costs, beside Nebula's
+	@$(call APT_INSTALL,gcc libc6-dev ethtool linux-perf)
+	Benchmarks/relay.py --feltd $(RELEASE)/feltd --former $(lastword $(FORMER_FOLDERS))/feltd --system-calls \
+	    --json .build/bench-relay.json
 
 # Measures what containers' names cost and how fast they spread, on 30 machines.
 bench-names: build ## what names cost, and how fast they spread

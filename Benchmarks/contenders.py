@@ -1,12 +1,13 @@
 """Connects an overlay's containers with Felt or with a rival. Each function returns when packets pass."""
 
+import base64
 import json
 from pathlib import Path
 
 from feltlab.commands import run
 from feltlab.felt import Felt
 from overlay import ENDS, Overlay
-from wireguard_go import WireGuardGo
+from wireguard_go import DEVICE, WireGuardGo
 from wireguard_netlink import translator
 
 # Where unpack-rivals puts nebula, nebula-cert and wireguard-go.
@@ -54,6 +55,26 @@ def replace_wireguard(overlay: Overlay, node: int) -> list[str]:
     # The kernel's WireGuard sends and receives single datagrams. wireguard-go would exchange whole batches with feltd.
     overlay.pair.run(node, "ethtool -K lo tx-udp-segmentation off")
     return [f"LD_PRELOAD={shim}", f"WIREGUARD_TRANSLATOR={socket}"]
+
+
+def start_wireguard_go(overlay: Overlay) -> None:
+    """A direct tunnel between the ends."""
+    private_keys = {node: run("wg", "genkey") for node in ENDS}
+    for node in ENDS:
+        peer = other_end(node)
+        device = WireGuardGo(overlay, node, RIVALS, WIREGUARD_PORT)
+        device.set(
+            [
+                ("private_key", base64.b64decode(private_keys[node]).hex()),
+                ("public_key", base64.b64decode(run("wg", "pubkey", text=private_keys[peer])).hex()),
+                ("endpoint", f"{overlay.network.address(peer)}:{WIREGUARD_PORT}"),
+                ("allowed_ip", subnet(peer)),
+            ]
+        )
+        overlay.daemons[node] = device.process.pid
+        overlay.pair.ip(node, f"link set {DEVICE} mtu {TUNNEL_MTU}", f"route add {subnet(peer)} dev {DEVICE}")
+        overlay.pair.add_container(node, TUNNEL_MTU)
+    overlay.await_containers()
 
 
 def start_nebula(overlay: Overlay) -> None:

@@ -20,7 +20,7 @@ ENDS = (SENDER, RECEIVER)
 class Overlay:
     """Machines on a switch. With relays, the switch passes nothing between the ends. The stack removes everything.
 
-    The functions of contenders.py start an overlay's daemons."""
+    The functions of contenders.py and swarm.py start an overlay's daemons."""
 
     def __init__(self, stack: ExitStack, relays: int = 0) -> None:
         self.stack = stack
@@ -28,7 +28,7 @@ class Overlay:
         self.network = stack.enter_context(Network(len(ENDS) + relays))
         self.pair = Pair(self.network, tunnel="", ipv6=False)
         self.relays = range(RELAY, RELAY + relays)
-        # The process ID of each machine's feltd, Nebula or wireguard-go.
+        # The process ID of each machine's feltd, Nebula, wireguard-go or dockerd.
         self.daemons: dict[int, int] = {}
         if relays:
             ip(self.network.switch, *(f"link set p{node} type bridge_slave isolated on" for node in ENDS))
@@ -37,6 +37,10 @@ class Overlay:
         process = processes.start([*enter(self.network.space(node), mounts), *words], self.folder / f"n{node}.log")
         self.stack.callback(processes.stop, [process])
         return process
+
+    def logs(self) -> str:
+        """The last lines of each machine's log."""
+        return try_run("tail", "--verbose", *(f"{self.folder}/n{node}.log" for node in self.network.nodes))
 
     def split_batches(self, gro: bool = False) -> None:
         """Makes each packet travel alone, as on a wire. With GRO, the receiving card may merge them again."""
@@ -50,9 +54,7 @@ class Overlay:
     def await_containers(self) -> None:
         def problem() -> str:
             output = try_run(*enter(self.pair.pod(SENDER)), "ping", "-c", "1", "-W", "1", self.pair.server[1])
-            if " 0% packet loss" in output:
-                return ""
-            return "the containers do not reach each other:\n" + try_run("tail", *map(str, self.folder.glob("*.log")))
+            return "" if " 0% packet loss" in output else f"the containers do not reach each other:\n{self.logs()}"
 
         wait_for(problem, 60)
 

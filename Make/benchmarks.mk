@@ -1,7 +1,7 @@
 # The measurements of Documentation/performance.md.
 
 .PHONY: bench-dataplane bench-join bench-release bench-names bench-uplink bench-gossip bench-gossip-scale idle-writes
-.PHONY: bench-relay
+.PHONY: bench-relay bench-rivals
 
 # Runs in its own network namespaces for about twenty minutes. Prints the results and writes them as JSON.
 BENCH_PACKAGES = gcc libc6-dev iptables wireguard-tools systemd dnsmasq-base
@@ -39,6 +39,11 @@ bench-relay: build $(RIVALS) $(lastword $(FORMER_FOLDERS))/feltd ## what a relay
 	@$(call APT_INSTALL,gcc libc6-dev ethtool linux-perf)
 	Benchmarks/relay.py --feltd $(RELEASE)/feltd --former $(lastword $(FORMER_FOLDERS))/feltd --system-calls \
 	    --json .build/bench-relay.json
+
+# Compares Felt with Nebula, wireguard-go and Swarm in a LAN, and a dead relay with Nebula's. Takes about three minutes.
+bench-rivals: build $(RIVALS) ## compares with Nebula, wireguard-go and Swarm
+	@$(call APT_INSTALL,gcc libc6-dev ethtool wireguard-tools docker.io busybox-static)
+	Benchmarks/rivals.py --feltd $(RELEASE)/feltd --json .build/bench-rivals.json
 
 # Measures what containers' names cost and how fast they spread, on 30 machines.
 bench-names: build ## what names cost, and how fast they spread

@@ -55,14 +55,16 @@ enum PathDriver {
             router.setRoute(routes[kind], to: node(peer))
             if kind < 2 { direct.append(endpoint(peer)) }
         }
-        switch router.route(frame: frame, from: source, at: .zero) {
+        switch router.route(frame: frame.span.bytes, from: source, at: .zero) {
         case .drop: break
         case .forward(let hop): precondition(relays && hop != source && direct.contains(hop) && direct.contains(source))
-        case .deliver(let packet, let address):
-            precondition(packet[...] == frame[16...] && address == router.loopbackAddress(of: node(frame[7])))
+        case .deliver(let address):
+            precondition(frame.count > FrameHeader.length && address == router.loopbackAddress(of: node(frame[7])))
             // No frame draws the answer to an endpoint without a proof.
-            switch router.route(packet: packet, sentTo: address, at: .zero) {
-            case .sendFrame(_, let hop), .sendPacket(_, let hop): precondition(direct.contains(hop))
+            switch router.route(
+                packet: frame.span.bytes.extracting(droppingFirst: FrameHeader.length), sentTo: address, at: .zero)
+            {
+            case .sendFrame(_, let hop), .sendPacket(let hop): precondition(direct.contains(hop))
             case let action: precondition(action == .drop)
             }
         case .sendFrame, .sendPacket: preconditionFailure("a frame was answered")

@@ -208,6 +208,7 @@ TOPOLOGIES = {
     "wg-same-address": Topology("wireguard", partial(sites, host=10), "direct"),
     "wg-neighbours": Topology("wireguard", neighbours, "lan"),
     "wg-symmetric": Topology("wireguard", partial(sites, kind="symmetric"), "relayed"),
+    "wg-strained-relay": Topology("wireguard", partial(sites, kind="symmetric"), "relayed", trial=trials.strained_relay),
     "wg-cloud": Topology("wireguard", cloud, "direct"),
     "wg-cloud-relay": Topology("wireguard", partial(cloud, kind="symmetric"), "relayed"),
     "wg-double-nat": Topology("wireguard", carrier, "relayed"),
@@ -252,5 +253,6 @@ TOPOLOGIES = {
     "former-first": Topology("wireguard", partial(sites, former="first"), "direct"),
     "former-metered": metered("wireguard", partial(metered_sites, former="a")),
     "former-peer-relayed": Topology("wireguard", partial(sites, kind="symmetric", former="a"), "relayed"),
+    "former-last-relayed": Topology("wireguard", partial(sites, kind="symmetric", former="b"), "relayed"),
     "former-first-relays": Topology("wireguard", partial(sites, kind="symmetric", former="first"), "relayed"),
 }

@@ -494,3 +494,32 @@ def contact_off(world: World) -> None:
     time.sleep(170)
     first_datagrams([machine for machine in reversed(world.machines) if machine is not contact])
     contact.power_on()
+
+
+def strained_relay(world: World) -> None:
+    """The relay's card is narrow, then lossy, then slow and flooded. Transfers arrive, and no machine is missed."""
+    relay, one, other = world.machines
+    log = relay.home / "log"
+    start = len(log.read_text())
+
+    def transfers() -> str:
+        return "" if one.sends_to(other) and other.sends_to(one) else "a megabyte does not pass the relay"
+
+    def queue(*words: str) -> None:
+        run(*relay.prefix, "tc", "qdisc", *words)
+
+    # The kernel refuses a batch of datagrams that it would have to fragment.
+    relay.ip(f"route replace default via {relay.network}.1 mtu 1280")
+    wait_for(transfers, 20)
+    relay.ip(f"route replace default via {relay.network}.1")
+    queue("add", "dev", "eth0", "root", "netem", "loss", "2%")
+    wait_for(transfers, 20)
+    queue("replace", "dev", "eth0", "root", "netem", "rate", "1mbit", "limit", "10000")
+    with one.container.inside(lambda: socket.socket(type=socket.SOCK_DGRAM)) as mouth:
+        for _ in range(200):
+            for _ in range(30):
+                mouth.sendto(bytes(1300), (other.container_address, 9))
+            time.sleep(0.05)
+    assert ask(relay.socket, "status")["gossip"]["sendsWithoutRoom"] > 0, "the flood has not filled the card"
+    queue("delete", "dev", "eth0", "root")
+    assert "unreachable" not in log.read_text()[start:], "the relay has missed a machine"

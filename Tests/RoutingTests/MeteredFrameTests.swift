@@ -26,13 +26,13 @@ import Testing
     private func frame(from sender: Int, to receiver: Int) throws -> (bytes: [UInt8], hop: Endpoint) {
         var router = router(sender)
         let address = try #require(router.loopbackAddress(of: nodes[receiver]))
-        guard case .sendFrame(let bytes, let hop) = router.route(packet: [4], sentTo: address, at: .zero) else {
+        guard case .sendFrame(let header, let hop) = router.route(packet: [4], sentTo: address, at: .zero) else {
             throw DecodingFailure.truncated
         }
         #expect(router.takeWoken() == [nodes[receiver]])
         _ = router.route(packet: [4], sentTo: address, at: .zero)
         #expect(router.takeWoken() == [])
-        return (bytes, hop)
+        return (header.frame(with: [4]), hop)
     }
 
     @Test(arguments: [[0, 1], [0, 1, 4], [4, 1, 0], [0, 1, 2, 3], [3, 2, 1, 0]])
@@ -44,7 +44,7 @@ import Testing
             let action = router.route(frame: bytes, from: endpoints[hops[place - 1]], at: .zero)
             let address = try #require(router.loopbackAddress(of: nodes[hops[0]]))
             let isLast = place == hops.count - 1
-            #expect(action == (isLast ? .deliver([4], from: address) : .forward(to: endpoints[hops[place + 1]])))
+            #expect(action == (isLast ? .deliver(from: address) : .forward(to: endpoints[hops[place + 1]])))
             #expect(router.takeWoken() == (isLast ? [nodes[hops[0]]] : []))
         }
     }
@@ -57,13 +57,14 @@ import Testing
         let toLower = try #require(higher.loopbackAddress(of: nodes[0]))
         for second in sent { _ = lower.route(packet: initiation, sentTo: toHigher, at: .zero + .seconds(second)) }
         let now = Instant.zero + .seconds(arrival)
-        guard case .sendFrame(let theirs, _) = higher.route(packet: initiation, sentTo: toLower, at: now) else {
+        guard case .sendFrame(let header, _) = higher.route(packet: initiation, sentTo: toLower, at: now) else {
             throw DecodingFailure.truncated
         }
-        let delivery = FrameRouter.Action.deliver(initiation, from: toHigher)
+        let theirs = header.frame(with: initiation)
+        let delivery = FrameRouter.Action.deliver(from: toHigher)
         #expect(lower.route(frame: theirs, from: endpoints[1], at: now) == (isCrossing ? .drop : delivery))
         let ours = try frame(from: 0, to: 4).bytes.dropLast() + initiation
-        #expect(higher.route(frame: Array(ours), from: endpoints[1], at: now) == .deliver(initiation, from: toLower))
+        #expect(higher.route(frame: Array(ours), from: endpoints[1], at: now) == .deliver(from: toLower))
     }
 
     @Test(arguments: [1, 2, 4]) func `a frame that a stranger repeats is not passed on`(relay: Int) throws {

@@ -5,7 +5,7 @@ internal import Paths
 
 /// Decides where the WireGuard packets go that pass through feltd. Pure: `FrameRelay` has the sockets.
 ///
-/// A frame is encrypted like gossip, and holds: sender 8 · receiver 8 (the first bytes of their nodeIDs) · the packet.
+/// A frame is encrypted like gossip, and holds a `FrameHeader` and the packet.
 /// WireGuard authenticates the packet itself and drops replays. For WireGuard, each peer has an address in 127.0.0.0/8.
 package struct FrameRouter: Sendable {
     package enum Route: Hashable, Sendable {
@@ -20,12 +20,14 @@ package struct FrameRouter: Sendable {
     }
 
     package enum Action: Equatable {
-        case sendFrame([UInt8], to: Endpoint)
-        case sendPacket([UInt8], to: Endpoint)
+        /// Send the packet in a frame with this header.
+        case sendFrame(FrameHeader, to: Endpoint)
+        /// Send the packet as it is.
+        case sendPacket(to: Endpoint)
         /// Forward the frame unchanged.
         case forward(to: Endpoint)
-        /// Give the packet to this machine's WireGuard device.
-        case deliver([UInt8], from: IPv4Address)
+        /// Give the frame's packet to this machine's WireGuard device.
+        case deliver(from: IPv4Address)
         case drop
     }
 
@@ -52,9 +54,8 @@ package struct FrameRouter: Sendable {
         var handshake = HandshakeTurn()
     }
 
-    static let headerLength = 16
     /// The bytes that a frame adds to a packet.
-    package static let overhead = UInt32(DatagramHeader.sealingOverhead + headerLength)
+    package static let overhead = UInt32(DatagramHeader.sealingOverhead + FrameHeader.length)
 
     private let own: UInt64
     private let relays: Bool
@@ -95,7 +96,7 @@ package struct FrameRouter: Sendable {
     }
 
     private mutating func wake(_ tag: UInt64) {
-        guard let peer = peers[tag], peer.metering.isIdle else { return }
+        guard let peer = peers[tag] else { return }
         peers[tag]?.metering.isIdle = false
         woken.append(peer.nodeID)
     }
@@ -103,44 +104,39 @@ package struct FrameRouter: Sendable {
     package func loopbackAddress(of node: NodeID) -> IPv4Address? { peers[Self.tag(node)]?.address }
 
     /// Routes a packet that WireGuard has sent to a peer's loopback address.
-    package mutating func route(packet: [UInt8], sentTo address: IPv4Address, at now: Instant) -> Action {
+    package mutating func route(packet: RawSpan, sentTo address: IPv4Address, at now: Instant) -> Action {
         guard let tag = owners[address], let peer = peers[tag] else { return .drop }
-        wake(tag)
-        if peer.route != .unknown { peers[tag]?.handshake.noteSent(packet, at: now) }
+        if peer.metering.isIdle { wake(tag) }
+        if HandshakeTurn.isInitiation(packet), peer.route != .unknown { peers[tag]?.handshake.noteSent(at: now) }
         let hop: Endpoint?
         switch peer.route {
-        case .direct(let endpoint, isShared: true): return .sendPacket(packet, to: endpoint)
+        case .direct(let endpoint, isShared: true): return .sendPacket(to: endpoint)
         case .direct(let endpoint, isShared: false): hop = endpoint
         case .relayed(let relay), .detoured(let relay, _):
             let isContact = relay == peer.metering.contact
             hop = isContact ? firstHop(to: Self.tag(relay)) : directEndpoint(of: Self.tag(relay))
         case .unknown: hop = peer.lastRelay
         }
-        var frame = ByteWriter(reserving: Self.headerLength + packet.count)
-        frame.integer(own)
-        frame.integer(tag)
-        frame.raw(packet)
-        return hop.map { .sendFrame(frame.bytes, to: $0) } ?? .drop
+        return hop.map { .sendFrame(FrameHeader(sender: own, receiver: tag), to: $0) } ?? .drop
     }
 
     /// Routes a frame that has arrived. It is forwarded only from one direct path to another, so it passes at most one
     /// relay. The contact of a metered sender or receiver does not count as a relay.
-    package mutating func route(frame: [UInt8], from source: Endpoint, at now: Instant) -> Action {
-        var reader = ByteReader(frame)
-        guard let sender = try? reader.integer(UInt64.self), let receiver = try? reader.integer(UInt64.self),
-            reader.remaining > 0, sender != receiver, let peer = peers[sender]
-        else { return .drop }
+    package mutating func route(frame: RawSpan, from source: Endpoint, at now: Instant) -> Action {
+        guard let header = FrameHeader(of: frame) else { return .drop }
+        let (sender, receiver) = (header.sender, header.receiver)
+        guard sender != receiver, let peer = peers[sender] else { return .drop }
         guard receiver == own else {
             return nextHop(to: receiver, for: sender, at: source).map { .forward(to: $0) } ?? .drop
         }
-        wake(sender)
+        if peer.metering.isIdle { wake(sender) }
         if peer.route == .unknown, peer.lastRelay != source,
             peers.keys.contains(where: { directEndpoint(of: $0) == source })
         {
             peers[sender]?.lastRelay = source
         }
-        let packet = Array(frame[Self.headerLength...])
-        return own < sender && peer.handshake.wouldCross(packet, at: now) ? .drop : .deliver(packet, from: peer.address)
+        let isInitiation = HandshakeTurn.isInitiation(frame.extracting(droppingFirst: FrameHeader.length))
+        return isInitiation && own < sender && peer.handshake.wouldCross(at: now) ? .drop : .deliver(from: peer.address)
     }
 
     private func nextHop(to receiver: UInt64, for sender: UInt64, at source: Endpoint) -> Endpoint? {
@@ -165,5 +161,26 @@ package struct FrameRouter: Sendable {
         case .direct(let endpoint, _), .detoured(_, let endpoint): endpoint
         default: nil
         }
+    }
+}
+
+/// The start of a frame: sender 8 · receiver 8, the first bytes of their nodeIDs.
+package struct FrameHeader: Hashable, Sendable {
+    let sender: UInt64
+    let receiver: UInt64
+
+    package static let length = 16
+
+    package func append(to bytes: inout [UInt8]) {
+        withUnsafeBytes(of: (sender.bigEndian, receiver.bigEndian)) { bytes.append(contentsOf: $0) }
+    }
+}
+
+extension FrameHeader {
+    /// Nil unless a packet follows the header.
+    init?(of frame: RawSpan) {
+        guard frame.byteCount > Self.length else { return nil }
+        sender = UInt64(bigEndian: frame.unsafeLoadUnaligned(as: UInt64.self))
+        receiver = UInt64(bigEndian: frame.unsafeLoadUnaligned(fromByteOffset: 8, as: UInt64.self))
     }
 }

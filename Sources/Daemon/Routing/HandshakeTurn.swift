@@ -18,18 +18,19 @@ struct HandshakeTurn: Sendable {
     /// initiation shows that it is back.
     private static let maxAttempts = 2
 
-    mutating func noteSent(_ packet: [UInt8], at now: Instant) {
-        guard Self.isInitiation(packet) else { return }
+    /// Call this for each initiation that this node's device sends.
+    mutating func noteSent(at now: Instant) {
         attempts = initiatedAt.map { now - $0 < Self.seriesGap } == true ? attempts + 1 : 1
         initiatedAt = now
     }
 
-    func wouldCross(_ packet: [UInt8], at now: Instant) -> Bool {
-        guard Self.isInitiation(packet), let initiatedAt else { return false }
+    /// Whether an initiation of the peer's would cross this node's own.
+    func wouldCross(at now: Instant) -> Bool {
+        guard let initiatedAt else { return false }
         return attempts <= Self.maxAttempts && now - initiatedAt < RoundTrip.limit
     }
 
-    private static func isInitiation(_ packet: [UInt8]) -> Bool {
-        packet.count == TrafficCounters.initiation && packet.first == initiationType
+    static func isInitiation(_ packet: RawSpan) -> Bool {
+        packet.byteCount == TrafficCounters.initiation && packet.unsafeLoad(as: UInt8.self) == initiationType
     }
 }

@@ -251,7 +251,9 @@ final class PacketNetwork {
             return transmit(Packet(source: machine.endpoint, destination: endpoint, payload: payload), from: machine)
         }
         guard let process = machine.process, process.framePort == endpoint.port else { return }
-        carryOut(process.frames.route(packet: [0], sentTo: loopback, at: now), for: payload, frame: [], on: machine)
+        let bytes = Self.placeholder
+        let action = process.frames.route(packet: bytes.span.bytes, sentTo: loopback, at: now)
+        carryOut(action, for: payload, frame: [], on: machine)
     }
 
     /// A session is renewed after two minutes, and data that get no answer draw a keepalive (WireGuard paper, §6).
@@ -281,6 +283,9 @@ final class PacketNetwork {
         return siteIndexes[address].map { sites[$0] }
     }
 
+    /// What `FrameRouter` sees of a packet. The payload travels beside the frame.
+    private static let placeholder: [UInt8] = [0]
+
     private func carryOut(
         _ action: FrameRouter.Action, for payload: Packet.Payload, frame: [UInt8], on machine: Machine
     ) {
@@ -289,10 +294,13 @@ final class PacketNetwork {
         }
         for node in machine.process?.frames.takeWoken() ?? [] { arrivals.append((machine, .input(.packet(of: node)))) }
         switch action {
-        case .sendFrame(let frame, let endpoint): pass(.frame(frame, payload), to: endpoint)
-        case .sendPacket(_, let endpoint): pass(payload, to: endpoint)
+        case .sendFrame(let header, let endpoint):
+            var start: [UInt8] = []
+            header.append(to: &start)
+            pass(.frame(start + Self.placeholder, payload), to: endpoint)
+        case .sendPacket(let endpoint): pass(payload, to: endpoint)
         case .forward(let endpoint): pass(.frame(frame, payload), to: endpoint)
-        case .deliver(_, let address):
+        case .deliver(let address):
             decrypt(payload, from: Endpoint(address: .v4(address), port: machine.process?.framePort ?? 0), on: machine)
         case .drop: break
         }
@@ -385,7 +393,8 @@ final class PacketNetwork {
             if admits(inner, sentBy: packet.source.address, at: machine) { accept(inner, on: machine, from: .vxlan) }
         case .wireGuard: decrypt(packet.payload, from: packet.source, on: machine)
         case .frame(let frame, let payload):
-            guard let action = machine.process?.frames.route(frame: frame, from: packet.source, at: now) else { return }
+            guard let process = machine.process else { return }
+            let action = process.frames.route(frame: frame.span.bytes, from: packet.source, at: now)
             carryOut(action, for: payload, frame: frame, on: machine)
         default: break
         }

@@ -17,6 +17,7 @@
 #include <sys/socket.h>
 #include <sys/syscall.h>
 #include <stdint.h>
+#include <string.h>
 #include <time.h>
 #include <unistd.h>
 
@@ -39,6 +40,14 @@ void clinux_eventfd_signal(int descriptor) { eventfd_write(descriptor, 1); }
 int clinux_pipe(int ends[2]) { return pipe2(ends, O_CLOEXEC); }
 
 int clinux_memory_file(void) { return memfd_create("felt", MFD_CLOEXEC); }
+
+bool clinux_contains(const void *bytes, size_t length, const void *part, size_t part_length) {
+    return memmem(bytes, length, part, part_length) != NULL;
+}
+
+int clinux_receive_messages(int descriptor, void *messages, unsigned int count) {
+    return recvmmsg(descriptor, messages, count, MSG_WAITFORONE, NULL);
+}
 
 int clinux_watch_packets(unsigned short port) {
     // Offsets count from the network header.

@@ -22,6 +22,20 @@ import Testing
         }
     }
 
+    @Test func `no two frames have one nonce, within a batch or across batches`() throws {
+        let sealer = try Self.sealer(ClusterKey())
+        var (used, datagram) = (Set<[UInt8]>(), [UInt8]())
+        for _ in 0..<10 {
+            var nonces = DatagramSealer.Nonces()
+            for number: UInt8 in 0..<64 {
+                [number].withUnsafeBytes { sealer.seal($0, isFrame: true, nonces: &nonces, into: &datagram) }
+                #expect(try sealer.open(datagram) == [number])
+                used.insert(Array(datagram[8..<20]))
+            }
+        }
+        #expect(used.count == 640)
+    }
+
     @Test(arguments: [0, 1, 200, 1364]) func `a sealed datagram opens again and is 36 bytes longer`(length: Int) throws
     {
         let sealer = try Self.sealer(ClusterKey())

@@ -12,51 +12,6 @@ import Testing
 @Suite struct FrameRelayTests {
     private let nodes = (1...3).map { NodeID(bits: UInt128($0) << 64) }
     private let endpoints = (1...3).map { Endpoint(address: .v4(IPv4Address(bits: 0xC633_6400 + $0)), port: 8473) }
-    private let packet: [UInt8] = [4, 0, 0, 0, 7]
-
-    /// Node 1 is the relay between the others.
-    private func router(_ index: Int, relays: Bool = true) -> FrameRouter {
-        var router = FrameRouter(nodeID: nodes[index], relays: relays)
-        for other in nodes.indices where other != index {
-            let isDirect = index == 1 || other == 1
-            router.setRoute(
-                isDirect ? .direct(endpoints[other], isShared: true) : .relayed(by: nodes[1]), to: nodes[other])
-        }
-        return router
-    }
-
-    private func frame() throws -> [UInt8] {
-        var sender = router(0)
-        let address = try #require(sender.loopbackAddress(of: nodes[2]))
-        let action = sender.route(packet: packet, sentTo: address, at: .zero)
-        guard case .sendFrame(let frame, to: endpoints[1]) = action else { throw DecodingFailure.truncated }
-        return frame
-    }
-
-    @Test func `a packet passes the relay and arrives from its sender's own loopback address`() throws {
-        var (relay, receiver, frame) = (router(1), router(2), try frame())
-        let address = try #require(receiver.loopbackAddress(of: nodes[0]))
-        #expect(address.isLoopback && address != receiver.loopbackAddress(of: nodes[1]))
-        #expect(relay.route(frame: frame, from: endpoints[0], at: .zero) == .forward(to: endpoints[2]))
-        #expect(receiver.route(frame: frame, from: endpoints[1], at: .zero) == .deliver(packet, from: address))
-        receiver.setRoute(.direct(endpoints[0], isShared: true), to: nodes[0])
-        #expect(receiver.route(packet: packet, sentTo: address, at: .zero) == .sendPacket(packet, to: endpoints[0]))
-    }
-
-    @Test func `nothing is relayed from elsewhere, for a previous member, over a second hop, or against --no-relay`()
-        throws
-    {
-        var (relay, refusing, frame) = (router(1), router(1, relays: false), try frame())
-        #expect(refusing.route(frame: frame, from: endpoints[0], at: .zero) == .drop)
-        #expect(relay.route(frame: frame, from: endpoints[2], at: .zero) == .drop)
-        #expect(
-            (0...16).allSatisfy { relay.route(frame: Array(frame.prefix($0)), from: endpoints[0], at: .zero) == .drop })
-        for (route, node) in [(nil, nodes[0]), (nil, nodes[2]), (FrameRouter.Route.relayed(by: nodes[0]), nodes[2])] {
-            relay = router(1)
-            relay.setRoute(route, to: node)
-            #expect(relay.route(frame: frame, from: endpoints[0], at: .zero) == .drop)
-        }
-    }
 
     @Test func `frames get a socket of their own, and the port stays taken`() throws {
         let localhost = AnyIPAddress.v4(IPv4Address(bits: 0x7F00_0001))
@@ -65,14 +20,9 @@ import Testing
         let (sender, source) = (try #require(UDPSocket.onLoopback()), IPv4Address(bits: 0x7F40_0007))
         for flags: UInt8 in [2, 0] { sender.send([70, 76, 1, flags], to: main.localEndpoint, from: .v4(source)) }
         for (socket, flags) in [(main, UInt8(0)), (branch, 2)] {
-            var received: [ReceivedDatagram] = []
-            socket.receive(
-                beforeSleep: {
-                    if !received.isEmpty { socket.stop() }
-                    return -1
-                }, datagrams: { received += $0 }, unreachable: { _ in })
+            let received = socket.take(1)
             try #require(received.map(\.bytes) == [[70, 76, 1, flags]])
-            #expect(received[0].source.address == .v4(source) && received[0].destination == localhost)
+            #expect(received[0].source.address == .v4(source))
         }
         #expect(throws: SocketError.self) { try UDPSocket(binding: main.localEndpoint) }
     }

@@ -183,6 +183,17 @@ import Testing
         for await _ in Receiver(socket).events {}
     }
 
+    @Test func `a thread that waits for frames ends when it is stopped`() async throws {
+        let socket = try #require(UDPSocket.onLoopback())
+        let (batches, continuation) = AsyncStream.makeStream(of: Void.self)
+        Threads.start {
+            socket.receiveBatches { _ in continuation.yield() }
+            continuation.finish()
+        }
+        socket.send([1], to: try Self.loopback(port: socket.localEndpoint.port))
+        for await _ in batches { socket.stop() }
+    }
+
     @Test func `receiving can be stopped during an endless stream of dropped datagrams`() async throws {
         let (sender, socket) = (try UDPSocket(binding: Self.loopback()), try UDPSocket(binding: Self.loopback()))
         let isOver = Mutex(false)

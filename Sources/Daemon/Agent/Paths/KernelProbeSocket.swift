@@ -81,7 +81,7 @@ final class KernelProbeSocket: Sendable {
             let hasExpired = error.dropFirst(5).starts(with: [3, 0])
             return hasExpired ? Routing.KernelAnswer(source: nil, interfaceIndex: nil) : nil
         }
-        guard let error = control.controlMessage(IPPROTO_IP, IP_RECVERR).map(Array.init), error.count >= 24 else {
+        guard let error = control.controlMessage(IPPROTO_IP, IP_RECVERR), error.count >= 24 else {
             return nil
         }
         // RFC 792: time to live exceeded, and port unreachable.

@@ -66,7 +66,7 @@ actor Daemon {
 
     private var readings: ClusterView.Readings {
         var readings = ClusterView.Readings()
-        readings.counters = context.transport.counters.merging(frames.counters) { $1 }
+        readings.counters = context.transport.counters.merging(frames.counters, uniquingKeysWith: +)
         readings.incompatiblePeers = context.transport.incompatiblePeers.recent(at: clock.now)
         readings.uplink = context.transport.uplinkReading
         readings.storeWrites = context.store.writes

@@ -1,8 +1,9 @@
-internal import Addressing
 internal import Crypto
 internal import FoundationEssentials
+internal import Glibc
 package import Keys
 internal import LeaseLedger
+internal import POSIX
 
 /// Seals outgoing datagrams and opens incoming ones (ChaCha20-Poly1305, RFC 8439).
 ///
@@ -32,6 +33,22 @@ package struct DatagramSealer: Sendable {
     private static let nonceLength = 12
     private static let tagLength = 16
 
+    /// The nonces for one batch of datagrams: a random number and its successors. They collide less often than as many
+    /// random ones, and take one system call. Keep none beyond its batch, or a virtual machine's copy would repeat it.
+    struct Nonces {
+        private var last: UInt128?
+
+        fileprivate mutating func next() throws -> ChaChaPoly.Nonce {
+            var number = last ?? 0
+            if last == nil { try systemCall("getentropy") { Int(getentropy(&number, MemoryLayout<UInt128>.size)) } }
+            number &+= 1
+            last = number
+            return try withUnsafeBytes(of: number.littleEndian) {
+                try ChaChaPoly.Nonce(data: UnsafeRawBufferPointer(rebasing: $0.prefix(nonceLength)))
+            }
+        }
+    }
+
     private struct Opener: Sendable {
         let hint: UInt32
         let key: SymmetricKey
@@ -60,18 +77,33 @@ package struct DatagramSealer: Sendable {
     /// - Parameter key: seals instead of the ring's first key, for a node that lacks that one. Ignored if the ring does
     ///   not have it.
     package func seal(_ plaintext: [UInt8], with key: KeyID? = nil, isFrame: Bool = false) -> [UInt8] {
+        var (datagram, nonces) = ([UInt8](), Nonces())
+        plaintext.withUnsafeBytes { seal($0, with: key, isFrame: isFrame, nonces: &nonces, into: &datagram) }
+        return datagram
+    }
+
+    /// Replaces the contents of `datagram`, and keeps its storage.
+    func seal(
+        _ plaintext: UnsafeRawBufferPointer, with key: KeyID? = nil, isFrame: Bool, nonces: inout Nonces,
+        into datagram: inout [UInt8]
+    ) {
         let flags = isFrame ? Self.frameFlag : 0
         let key = isFrame ? door : key
+        datagram.removeAll(keepingCapacity: true)
         guard let sealing = openers.first(where: { $0.hint == key?.bits }) ?? openers.first else {
-            return Self.header(flags: flags | Self.insecureFlag, hint: 0) + plaintext
+            Self.appendHeader(flags: flags | Self.insecureFlag, hint: 0, to: &datagram)
+            return datagram.append(contentsOf: plaintext)
         }
-        let header = Self.header(flags: flags, hint: sealing.hint)
-        guard let box = try? ChaChaPoly.seal(plaintext, using: sealing.key, authenticating: header) else { return [] }
-        return header + Array(box.combined)
+        Self.appendHeader(flags: flags, hint: sealing.hint, to: &datagram)
+        let box = datagram.withUnsafeBytes { header in
+            try? ChaChaPoly.seal(plaintext, using: sealing.key, nonce: nonces.next(), authenticating: header)
+        }
+        guard let box else { return datagram.removeAll() }
+        box.combined.withUnsafeBytes { datagram.append(contentsOf: $0) }
     }
 
     /// Rejects what can be rejected without opening the datagram, at next to no cost.
-    package func screen(_ datagram: [UInt8]) throws(Rejection) {
+    func screen(_ datagram: UnsafeRawBufferPointer) throws(Rejection) {
         guard datagram.count >= Self.headerLength else { throw .tooShort }
         guard datagram[0] == UInt8(ascii: "F"), datagram[1] == UInt8(ascii: "L") else { throw .notFelt }
         // The other flags are reserved for later versions.
@@ -87,97 +119,36 @@ package struct DatagramSealer: Sendable {
     }
 
     /// Whether a datagram claims to be a frame.
-    static func isFrame(_ datagram: [UInt8]) -> Bool {
+    static func isFrame(_ datagram: UnsafeRawBufferPointer) -> Bool {
         datagram.count > flagsOffset && datagram[flagsOffset] & frameFlag != 0
     }
 
     /// The key that a datagram claims to be sealed with. Call `screen` first.
-    package static func keyID(of datagram: [UInt8]) -> KeyID {
-        KeyID(bits: datagram[4..<8].reduce(UInt32(0)) { $0 << 8 | UInt32($1) })
+    static func keyID(of datagram: UnsafeRawBufferPointer) -> KeyID {
+        KeyID(bits: UInt32(bigEndian: datagram.loadUnaligned(fromByteOffset: 4, as: UInt32.self)))
     }
 
     /// Opens a datagram from any sender.
     package func open(_ datagram: [UInt8]) throws(Rejection) -> [UInt8] {
+        let result = datagram.withUnsafeBytes { bytes in Result { () throws(Rejection) in try open(bytes) } }
+        return Array(try result.get())
+    }
+
+    func open(_ datagram: UnsafeRawBufferPointer) throws(Rejection) -> Data {
         try screen(datagram)
-        guard !openers.isEmpty else { return Array(datagram.dropFirst(Self.headerLength)) }
+        let header = UnsafeRawBufferPointer(rebasing: datagram[..<Self.headerLength])
+        let body = UnsafeRawBufferPointer(rebasing: datagram[Self.headerLength...])
+        guard !openers.isEmpty else { return Data(body) }
+        guard let box = try? ChaChaPoly.SealedBox(combined: body) else { throw .forged }
         let id = Self.keyID(of: datagram)
-        let candidates = openers.filter { $0.hint == id.bits }
-        let header = datagram[..<Self.headerLength]
-        guard let box = try? ChaChaPoly.SealedBox(combined: datagram[Self.headerLength...]) else { throw .forged }
-        for candidate in candidates {
-            if let plaintext = try? ChaChaPoly.open(box, using: candidate.key, authenticating: header) {
-                return Array(plaintext)
-            }
+        for opener in openers where opener.hint == id.bits {
+            if let plaintext = try? ChaChaPoly.open(box, using: opener.key, authenticating: header) { return plaintext }
         }
         throw .forged
     }
 
-    private static func header(flags: UInt8, hint: UInt32) -> [UInt8] {
-        [UInt8(ascii: "F"), UInt8(ascii: "L"), version, flags] + withUnsafeBytes(of: hint.bigEndian) { Array($0) }
-    }
-}
-
-/// Limits the decryption work that unknown senders can cause. Each datagram that does not open uses up part of its
-/// source's budget. A source whose datagrams have opened before has a much larger budget, so nobody can silence a
-/// member with a few datagrams forged under its address. An unknown source is soon ignored. The memory is bounded, too.
-struct OpenBudget: Sendable {
-    private struct Bucket {
-        var tokens: Double
-        var filled: Instant
-
-        /// - Returns: whether any budget is left.
-        mutating func refill(_ perSecond: Double, _ burst: Double, _ now: Instant) -> Bool {
-            tokens = min(burst, tokens + max(0, (now - filled).inSeconds) * perSecond)
-            filled = max(filled, now)
-            return tokens >= 1
-        }
-    }
-
-    private var failing: [AnyIPAddress: Bucket] = [:]
-    /// When a datagram from each source last opened.
-    private var proven: [AnyIPAddress: Instant] = [:]
-    private var unknownSources: Bucket
-
-    static let unknownSourceFailures = 200.0
-    static let memberFailures = 10_000.0
-    /// How many datagrams a second may fail to open, for all unknown senders together.
-    static let allFailures = 20_000.0
-    static let maxSources = 1_024
-    static let maxProven = 8_192
-    private static let provenFor = Duration.seconds(600)
-
-    init(at now: Instant) { unknownSources = Bucket(tokens: Self.allFailures, filled: now) }
-
-    /// Whether a datagram from this source should be opened at all.
-    mutating func mayTry(_ source: AnyIPAddress, at now: Instant) -> Bool {
-        let isMember = isProven(source, now)
-        if !isMember, !unknownSources.refill(Self.allFailures, Self.allFailures, now) { return false }
-        let rate = isMember ? Self.memberFailures : Self.unknownSourceFailures
-        return failing[source]?.refill(rate, rate, now) ?? true
-    }
-
-    mutating func opened(_ source: AnyIPAddress, at now: Instant) {
-        if proven[source] == nil, proven.count >= Self.maxProven {
-            proven = proven.filter { now - $0.value < Self.provenFor }
-            guard proven.count < Self.maxProven else { return }
-        }
-        proven[source] = now
-    }
-
-    mutating func failed(_ source: AnyIPAddress, at now: Instant) {
-        let isMember = isProven(source, now)
-        let burst = isMember ? Self.memberFailures : Self.unknownSourceFailures
-        if !isMember { unknownSources.tokens -= 1 }
-        if failing[source] == nil, failing.count >= Self.maxSources {
-            // Drop the sources whose budget is full again.
-            failing = failing.filter { now - $0.value.filled < .seconds(2) }
-            // This many failing sources at once must be forged. The limit for all unknown senders applies to them.
-            guard failing.count < Self.maxSources else { return }
-        }
-        failing[source, default: Bucket(tokens: burst, filled: now)].tokens -= 1
-    }
-
-    private func isProven(_ source: AnyIPAddress, _ now: Instant) -> Bool {
-        proven[source].map { now - $0 < Self.provenFor } ?? false
+    private static func appendHeader(flags: UInt8, hint: UInt32, to datagram: inout [UInt8]) {
+        let header = (UInt8(ascii: "F"), UInt8(ascii: "L"), version, flags, hint.bigEndian)
+        withUnsafeBytes(of: header) { datagram.append(contentsOf: $0) }
     }
 }

@@ -1,4 +1,5 @@
 internal import Addressing
+internal import FoundationEssentials
 internal import LeaseLedger
 internal import Node
 internal import Routing
@@ -8,8 +9,11 @@ internal import Synchronization
 /// machine's device and its relayed peers. The packets stay encrypted.
 ///
 /// It has two sockets with a thread each, however many pairs there are, and opens each when it is first needed. One
-/// gets the frames that arrive at gossip's port, so that they cannot crowd out gossip. The other one is the endpoint of
-/// all relayed peers for WireGuard.
+/// receives and sends the frames at gossip's port, so that they fill neither of gossip's buffers. The other one is the
+/// endpoint of all relayed peers for WireGuard.
+///
+/// A thread takes the datagrams that are waiting as one batch, and sends the results together. It never waits for more.
+/// The frames' socket does not use UDP_GRO, which would merge a peer's gossip into its frames.
 final class FrameRelay: Sendable {
     private struct State {
         var router: FrameRouter
@@ -22,6 +26,16 @@ final class FrameRelay: Sendable {
         var relayed: (packets: UInt64, bytes: UInt64) = (0, 0)
         var dropped: UInt64 = 0
         var onFirstPacket: @Sendable (NodeID) -> Void = { _ in }
+    }
+
+    /// One thread's buffers, and the facts that hold for its current batch.
+    private struct Batch {
+        var sealer: DatagramSealer
+        var now: Instant
+        var nonces = DatagramSealer.Nonces()
+        var outbox = Outbox()
+        var frame: [UInt8] = []
+        var sealed: [UInt8] = []
     }
 
     private static let localhost = AnyIPAddress.v4(IPv4Address(bits: 0x7F00_0001))
@@ -50,24 +64,21 @@ final class FrameRelay: Sendable {
     /// - Returns: the port to which WireGuard sends the packets that travel in frames. Nil if no socket can be opened.
     func openLoopback() -> UInt16? { loopback()?.localEndpoint.port }
 
-    /// Handles a sealed frame that has arrived at gossip's port.
+    /// Handles a sealed frame that has arrived at gossip's socket, as the first one does.
     func receive(_ datagram: ReceivedDatagram) {
-        guard DatagramSealer.isFrame(datagram.bytes), let frame = transport.open(datagram) else { return }
-        let action = state.withLock { state in
-            if !state.hasTriedFrames, !state.isStopped {
-                state.hasTriedFrames = true
-                let socket = transport.socket.branch(at: DatagramSealer.flagsOffset, mask: DatagramSealer.frameFlag)
-                state.frames = serve(socket) { [self] in receive($0) }
-            }
-            return state.router.route(frame: frame.bytes, from: datagram.source, at: clock.now)
-        }
-        carryOut(action, for: datagram)
+        var batch = Batch(sealer: transport.sealer, now: clock.now)
+        datagram.bytes.withUnsafeBytes { handleFrame($0, from: datagram.source, &batch) }
+        finish(&batch)
     }
 
     /// The counters, by their names in `leasectl status`.
     var counters: [String: UInt64] {
-        state.withLock {
-            ["packetsRelayed": $0.relayed.packets, "bytesRelayed": $0.relayed.bytes, "framesDropped": $0.dropped]
+        state.withLock { state in
+            let own = [
+                "packetsRelayed": state.relayed.packets, "bytesRelayed": state.relayed.bytes,
+                "framesDropped": state.dropped,
+            ]
+            return own.merging(state.frames?.counters ?? [:], uniquingKeysWith: +)
         }
     }
 
@@ -78,46 +89,109 @@ final class FrameRelay: Sendable {
         }
     }
 
-    private func send(_ packet: ReceivedDatagram) {
-        let action = state.withLock { state -> FrameRouter.Action in
-            // No other local program can send from the device's port, or from gossip's, which stands in for it.
-            let isFromDevice = [state.devicePort, transport.socket.localEndpoint.port].contains(packet.source.port)
-            guard isFromDevice, packet.source.address.v4?.isLoopback == true, let address = packet.destination?.v4
-            else {
-                return .drop
+    // MARK: Packets
+
+    private func handleFrame(_ sealed: UnsafeRawBufferPointer, from source: Endpoint, _ batch: inout Batch) {
+        guard DatagramSealer.isFrame(sealed),
+            let opened = transport.open(sealed, from: source, with: batch.sealer, at: batch.now)
+        else { return }
+        opened.withUnsafeBytes { frame in
+            let action = state.withLock { [now = batch.now] state in
+                let action = state.router.route(frame: frame.bytes, from: source, at: now)
+                if case .forward = action {
+                    state.relayed = (state.relayed.packets + 1, state.relayed.bytes + UInt64(sealed.count))
+                }
+                return action
             }
-            return state.router.route(packet: packet.bytes, sentTo: address, at: clock.now)
+            switch action {
+            case .forward(let endpoint): batch.outbox.add(sealed, for: .peer(endpoint))
+            case .deliver(let address):
+                let packet = UnsafeRawBufferPointer(rebasing: frame[FrameHeader.length...])
+                batch.outbox.add(packet, for: .device(from: address))
+            default: countDrop()
+            }
         }
-        carryOut(action, for: packet)
     }
 
-    private func carryOut(_ action: FrameRouter.Action, for datagram: ReceivedDatagram) {
-        state.withLock { $0.router.takeWoken().forEach($0.onFirstPacket) }
+    private func handlePacket(_ packet: Inbox.Datagram, _ batch: inout Batch) {
+        let action = state.withLock { [now = batch.now] state -> FrameRouter.Action in
+            // No other local program can send from the device's port, or from gossip's, which stands in for it.
+            let port = packet.source.port
+            let isFromDevice = port == state.devicePort || port == transport.socket.localEndpoint.port
+            guard isFromDevice, packet.source.address.isLoopback, let address = packet.destination?.v4 else {
+                return .drop
+            }
+            return state.router.route(packet: packet.bytes.bytes, sentTo: address, at: now)
+        }
         switch action {
-        case .sendFrame(let frame, let endpoint): transport.sendFrame(frame, to: endpoint)
-        case .sendPacket(let packet, let endpoint): transport.sendAsIs(packet, to: endpoint)
-        case .forward(let endpoint):
-            transport.sendAsIs(datagram.bytes, to: endpoint)
-            state.withLock { $0.relayed = ($0.relayed.packets + 1, $0.relayed.bytes + UInt64(datagram.bytes.count)) }
-        case .deliver(let packet, let address):
-            guard let port = state.withLock({ $0.devicePort }) else { return }
-            loopback()?.send(packet, to: Endpoint(address: Self.localhost, port: port), from: .v4(address))
-        case .drop: state.withLock { $0.dropped += 1 }
+        case .sendFrame(let header, let endpoint):
+            batch.frame.removeAll(keepingCapacity: true)
+            header.append(to: &batch.frame)
+            batch.frame.append(contentsOf: packet.bytes)
+            batch.frame.withUnsafeBytes {
+                batch.sealer.seal($0, isFrame: true, nonces: &batch.nonces, into: &batch.sealed)
+            }
+            batch.sealed.withUnsafeBytes { batch.outbox.add($0, for: .peer(endpoint)) }
+        // Alone, because the peer's firewall rewrites the port of each such packet. Only a few pass here.
+        case .sendPacket(let endpoint): transport.send(Segments(packet.bytes), to: endpoint, through: transport.socket)
+        default: countDrop()
+        }
+    }
+
+    private func countDrop() { state.withLock { $0.dropped += 1 } }
+
+    private func finish(_ batch: inout Batch) {
+        let devicePort = state.withLock { state in
+            state.router.takeWoken().forEach(state.onFirstPacket)
+            return state.devicePort
+        }
+        batch.outbox.drain { segments, destination in
+            // Opened here, so that only a member's frame starts a thread.
+            let socket = frameSocket() ?? transport.socket
+            switch destination {
+            case .peer(let endpoint): transport.send(segments, to: endpoint, through: socket)
+            case .device(let address):
+                guard let devicePort else { return }
+                loopback()?.send(segments, to: Endpoint(address: Self.localhost, port: devicePort), from: .v4(address))
+            }
+        }
+    }
+
+    // MARK: Sockets
+
+    private func frameSocket() -> UDPSocket? {
+        state.withLock { state in
+            guard !state.hasTriedFrames, !state.isStopped else { return state.frames }
+            state.hasTriedFrames = true
+            let socket = transport.socket.branch(at: DatagramSealer.flagsOffset, mask: DatagramSealer.frameFlag)
+            state.frames = serve(socket) { [self] in handleFrame($0.bytes, from: $0.source, &$1) }
+            return state.frames
         }
     }
 
     private func loopback() -> UDPSocket? {
         state.withLock { state in
-            if state.loopback == nil, !state.isStopped { state.loopback = serve(.onLoopback()) { [self] in send($0) } }
+            if state.loopback == nil, !state.isStopped {
+                state.loopback = serve(.onLoopback()) { [self] in handlePacket($0, &$1) }
+            }
             return state.loopback
         }
     }
 
     /// - Returns: the socket, if a thread now reads it.
-    private func serve(_ socket: UDPSocket?, _ handle: @escaping @Sendable (ReceivedDatagram) -> Void) -> UDPSocket? {
+    private func serve(_ socket: UDPSocket?, _ handle: @escaping @Sendable (Inbox.Datagram, inout Batch) -> Void)
+        -> UDPSocket?
+    {
         guard let socket else { return nil }
-        let isStarted = Threads.startIfPossible {
-            socket.receive(maxBytes: Int(UInt16.max), datagrams: { $0.forEach(handle) }, unreachable: { _ in })
+        let isStarted = Threads.startIfPossible { [self] in
+            var batch = Batch(sealer: transport.sealer, now: clock.now)
+            socket.receiveBatches { inbox in
+                batch.sealer = transport.sealer
+                batch.now = clock.now
+                batch.nonces = DatagramSealer.Nonces()
+                inbox.forEach { handle($0, &batch) }
+                finish(&batch)
+            }
         }
         return isStarted ? socket : nil
     }

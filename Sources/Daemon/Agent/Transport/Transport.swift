@@ -1,5 +1,6 @@
 internal import Addressing
 internal import DataPath
+internal import FoundationEssentials
 internal import Glibc
 internal import Gossip
 internal import Keys
@@ -16,7 +17,7 @@ internal import Synchronization
 final class Transport: Sendable {
     let socket: UDPSocket
     let loop: EventLoop
-    private let sealer: Mutex<DatagramSealer>
+    private let currentSealer: Mutex<DatagramSealer>
     private let rejections: Mutex<Rejections>
     private let refusals = Mutex(Refusals())
     /// The address of this machine to which each peer sends. A router admits answers only from there, and the kernel may
@@ -50,14 +51,13 @@ final class Transport: Sendable {
     init(socket: UDPSocket, loop: EventLoop, sealer: DatagramSealer, log: Logger) {
         self.socket = socket
         self.loop = loop
-        self.sealer = Mutex(sealer)
+        currentSealer = Mutex(sealer)
         self.log = log
         rejections = Mutex(Rejections(budget: OpenBudget(at: clock.now)))
     }
 
     /// Seals with the ring's first key, or with `key` for a peer that lacks the first one.
     func send(_ plaintext: [UInt8], to endpoint: Endpoint, key: KeyID? = nil) {
-        let sealer = sealer.withLock { $0 }
         let sealed = sealer.seal(plaintext, with: key)
         countOnUplink(sealed.count, for: GossipMessage.purpose(of: plaintext), at: endpoint.address)
         sendAsIs(sealed, to: endpoint)
@@ -72,7 +72,7 @@ final class Transport: Sendable {
         let bound = socket.localEndpoint.address
         let local = Endpoint(address: bound.isUnspecified ? .unspecified : bound, port: port ?? 0)
         guard let spare = try? UDPSocket(binding: local) else { return }
-        let sealed = sealer.withLock { $0 }.seal(plaintext, with: nil)
+        let sealed = sealer.seal(plaintext, with: nil)
         countOnUplink(sealed.count, for: .paths, at: endpoint.address)
         guard spare.send(sealed, to: endpoint) == 0, port == nil else { return }
         _ = Threads.startIfPossible { [self] in
@@ -93,23 +93,25 @@ final class Transport: Sendable {
         sendAsIs(bytes, to: endpoint)
     }
 
-    func sendFrame(_ frame: [UInt8], to endpoint: Endpoint) {
-        sendAsIs(sealer.withLock { $0 }.seal(frame, isFrame: true), to: endpoint)
+    /// Sends bytes that are encrypted already, or none.
+    private func sendAsIs(_ bytes: [UInt8], to endpoint: Endpoint) {
+        bytes.withUnsafeBytes { send(Segments($0), to: endpoint, through: socket) }
     }
 
-    /// Sends bytes that are encrypted already, or none.
-    func sendAsIs(_ bytes: [UInt8], to endpoint: Endpoint) {
+    /// Sends encrypted datagrams from the address that the peer expects.
+    /// - Parameter socket: gossip's, or another one at its port.
+    func send(_ segments: Segments, to endpoint: Endpoint, through socket: UDPSocket) {
         if let source = replySources.withLock({ $0[endpoint] }) {
-            if socket.send(bytes, to: endpoint, from: source) == 0 { return }
+            if socket.send(segments, to: endpoint, from: source) == 0 { return }
             replySources.withLock { $0[endpoint] = nil }
         }
         let own = published.withLock { $0 }
         if let source = Self.source(for: endpoint.address, among: own),
-            socket.send(bytes, to: endpoint, from: source) == 0
+            socket.send(segments, to: endpoint, from: source) == 0
         {
             return
         }
-        let code = socket.send(bytes, to: endpoint)
+        let code = socket.send(segments, to: endpoint)
         // The other family is only tried, and often has no route.
         if code != 0, own.first?.family ?? endpoint.address.family == endpoint.address.family {
             logRefusal(code, endpoint)
@@ -160,8 +162,10 @@ final class Transport: Sendable {
             id: "datagrams-unsent", ["destination": "\(endpoint)"])
     }
 
+    var sealer: DatagramSealer { currentSealer.withLock { $0 } }
+
     /// Replaces the keys that seal and open datagrams.
-    func use(_ new: DatagramSealer) { sealer.withLock { $0 = new } }
+    func use(_ new: DatagramSealer) { currentSealer.withLock { $0 = new } }
 
     /// Delivers incoming datagrams on the loop's thread.
     func start(
@@ -180,12 +184,12 @@ final class Transport: Sendable {
         _ batch: [ReceivedDatagram], _ deliver: ([OpenedDatagram]) -> Void, _ frames: (ReceivedDatagram) -> Void,
         _ beacons: (Beacon, Endpoint) -> Void
     ) {
-        let sealer = sealer.withLock { $0 }
+        let sealer = sealer
         let now = clock.now
         var opened: [OpenedDatagram] = []
         // Probes arrive here until their own socket is open.
         for datagram in batch where Probe(datagram.bytes) == nil {
-            if DatagramSealer.isFrame(datagram.bytes) {
+            if datagram.bytes.withUnsafeBytes(DatagramSealer.isFrame) {
                 frames(datagram)
                 continue
             }
@@ -208,39 +212,50 @@ final class Transport: Sendable {
         if !opened.isEmpty { deliver(opened) }
     }
 
-    /// Authenticates and decrypts a datagram. Returns nil if it is rejected. Any thread may call this.
-    func open(_ datagram: ReceivedDatagram) -> OpenedDatagram? { open(datagram, sealer.withLock { $0 }, clock.now) }
+    /// Opens a datagram of gossip. Returns nil if it is rejected. Any thread may call this.
+    func open(_ datagram: ReceivedDatagram) -> OpenedDatagram? { open(datagram, sealer, clock.now) }
 
     private func open(_ datagram: ReceivedDatagram, _ sealer: DatagramSealer, _ now: Instant) -> OpenedDatagram? {
-        let source = datagram.source.address
-        do throws(DatagramSealer.Rejection) {
-            try sealer.screen(datagram.bytes)
-            guard rejections.withLock({ $0.budget.mayTry(source, at: now) }) else { throw .limited }
-            let plaintext = try sealer.open(datagram.bytes)
-            rejections.withLock { $0.budget.opened(source, at: now) }
+        datagram.bytes.withUnsafeBytes { sealed in
+            guard let plaintext = open(sealed, from: datagram.source, with: sealer, at: now) else { return nil }
+            let bytes = Array(plaintext)
             // A frame begins with its sender's ID, not with a version.
-            if !DatagramSealer.isFrame(datagram.bytes) {
-                incompatible.withLock { $0.observe(plaintext, from: datagram.source, at: now) }
+            if !DatagramSealer.isFrame(sealed) {
+                incompatible.withLock { $0.observe(bytes, from: datagram.source, at: now) }
             }
             return OpenedDatagram(
-                bytes: plaintext, source: datagram.source, key: DatagramSealer.keyID(of: datagram.bytes),
+                bytes: bytes, source: datagram.source, key: DatagramSealer.keyID(of: sealed),
                 destination: datagram.destination, interfaceIndex: datagram.interfaceIndex)
+        }
+    }
+
+    /// Authenticates and decrypts gossip or a frame. Returns nil if it is rejected. Any thread may call this.
+    func open(_ sealed: UnsafeRawBufferPointer, from source: Endpoint, with sealer: DatagramSealer, at now: Instant)
+        -> Data?
+    {
+        do throws(DatagramSealer.Rejection) {
+            try sealer.screen(sealed)
+            guard rejections.withLock({ $0.budget.mayTry(source.address, at: now) }) else { throw .limited }
+            let plaintext = try sealer.open(sealed)
+            rejections.withLock { $0.budget.opened(source.address, at: now) }
+            return plaintext
         } catch {
             // In a managed cluster, removed machines and members that are behind seal with retired keys.
-            reject(datagram, error, isExpected: error == .unknownKey && sealer.door != nil, now)
+            reject(sealed, from: source, error, isExpected: error == .unknownKey && sealer.door != nil, now)
             return nil
         }
     }
 
     /// Counts a rejected datagram. Logs it at most once per interval, because a flood must not fill the log.
     private func reject(
-        _ datagram: ReceivedDatagram, _ reason: DatagramSealer.Rejection, isExpected: Bool, _ now: Instant
+        _ sealed: UnsafeRawBufferPointer, from source: Endpoint, _ reason: DatagramSealer.Rejection, isExpected: Bool,
+        _ now: Instant
     ) {
         let count = rejections.withLock { rejections -> UInt64? in
             rejections.counts[reason, default: 0] += 1
-            if reason == .forged { rejections.budget.failed(datagram.source.address, at: now) }
+            if reason == .forged { rejections.budget.failed(source.address, at: now) }
             // A peer's WireGuard packets arrive here until the traffic rules are in place.
-            if reason == .notFelt, Self.isWireGuard(datagram.bytes) { return nil }
+            if reason == .notFelt, Self.isWireGuard(sealed) { return nil }
             if isExpected { return nil }
             rejections.unreported += 1
             guard rejections.lastLogged.map({ now - $0 >= Self.logInterval }) ?? true else { return nil }
@@ -250,12 +265,12 @@ final class Transport: Sendable {
         }
         guard let count else { return }
         log.warning(
-            "\(count) datagrams did not open and were dropped, the last from \(datagram.source) (\(reason.rawValue)): a node "
-                + "with another key, or an unknown machine", id: "datagrams-rejected", ["source": "\(datagram.source)"])
+            "\(count) datagrams did not open and were dropped, the last from \(source) (\(reason.rawValue)): a node "
+                + "with another key, or an unknown machine", id: "datagrams-rejected", ["source": "\(source)"])
     }
 
     /// A message type from 1 to 4, and three zero bytes (WireGuard paper, §5.4).
-    private static func isWireGuard(_ bytes: [UInt8]) -> Bool {
+    private static func isWireGuard(_ bytes: UnsafeRawBufferPointer) -> Bool {
         bytes.count >= 32 && (1...4).contains(bytes[0]) && bytes[1...3].allSatisfy { $0 == 0 }
     }
 

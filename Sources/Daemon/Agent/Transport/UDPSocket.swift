@@ -3,14 +3,21 @@ internal import Glibc
 internal import POSIX
 internal import Synchronization
 
-/// The gossip socket. At :: it serves both families. Sending never blocks. One thread receives (`receive`), any
+/// A socket for gossip or for frames. At :: it serves both families. Sending never blocks. One thread receives, any
 /// thread may send.
 package final class UDPSocket: Sendable {
+    package enum Use {
+        /// The event loop polls the socket, and learns of closed ports.
+        case gossip
+        /// A thread of its own waits in `receiveBatches`.
+        case frames
+    }
+
     package let descriptor: Int32
     package let localEndpoint: Endpoint
     private let counts = Mutex(Counts())
-    /// A byte written to it ends `receive`.
-    private let stopPipe: (read: Int32, write: Int32)
+    private let isStopped = Atomic(false)
+    private let use: Use
 
     private struct Counts {
         var sendFailures: UInt64 = 0
@@ -21,12 +28,17 @@ package final class UDPSocket: Sendable {
 
     private static let receiveBuffer: Int32 = 1 << 20
     static let maxDatagramBytes = 1_500
-    private static let batch = 64
+    /// The most errors that are read, or skipped, at once.
+    private static let maxErrors = 64
+    /// TC_PRIO_INTERACTIVE (linux/pkt_sched.h).
+    private static let interactivePriority: Int32 = 6
 
     /// - Parameter prepare: sets options before the socket is bound.
-    package init(binding endpoint: Endpoint, prepare: (Int32) -> Void = { _ in }) throws(SocketError) {
+    package init(binding endpoint: Endpoint, for use: Use = .gossip, prepare: (Int32) -> Void = { _ in })
+        throws(SocketError)
+    {
         let family: Int32 = if case .v4 = endpoint.address { AF_INET } else { AF_INET6 }
-        let descriptor = Socket.open(family, SOCK_DGRAM, isBlocking: false)
+        let descriptor = Socket.open(family, SOCK_DGRAM, isBlocking: use == .frames)
         guard descriptor >= 0 else { throw SocketError(endpoint: endpoint, code: errno) }
         func fail(_ code: Int32) -> SocketError {
             close(descriptor)
@@ -34,15 +46,15 @@ package final class UDPSocket: Sendable {
         }
         // Make room for a burst of answers.
         Socket.setReceiveBuffer(descriptor, bytes: Self.receiveBuffer)
-        // ICMP errors go to the error queue, with the destination that they concern (ip(7)).
-        Socket.set(descriptor, IPPROTO_IP, IP_RECVERR, 1)
-        Socket.set(descriptor, IPPROTO_IP, IP_PKTINFO, 1)
         // Allow fragments and do not set DF: gossip must get through even if a tunnel reduces the path's MTU.
         Socket.set(descriptor, IPPROTO_IP, IP_MTU_DISCOVER, IP_PMTUDISC_DONT)
-        if family == AF_INET6 {
-            Socket.set(descriptor, IPPROTO_IPV6, IPV6_V6ONLY, 0)
-            Socket.set(descriptor, IPPROTO_IPV6, IPV6_RECVPKTINFO, 1)
-            Socket.set(descriptor, IPPROTO_IPV6, IPV6_RECVERR, 1)
+        if family == AF_INET6 { Socket.set(descriptor, IPPROTO_IPV6, IPV6_V6ONLY, 0) }
+        if use == .gossip {
+            // ICMP errors go to the error queue, with the destination that they concern (ip(7)).
+            for option in [IP_RECVERR, IP_PKTINFO] { Socket.set(descriptor, IPPROTO_IP, option, 1) }
+            for option in [IPV6_RECVERR, IPV6_RECVPKTINFO] { Socket.set(descriptor, IPPROTO_IPV6, option, 1) }
+            // In the kernel's default queue, gossip passes the frames that wait for a slow card (tc-pfifo_fast(8)).
+            Socket.set(descriptor, SOL_SOCKET, SO_PRIORITY, Self.interactivePriority)
         }
         prepare(descriptor)
         guard SocketAddress(endpoint).withPointer({ bind(descriptor, $0, $1) }) == 0 else { throw fail(errno) }
@@ -51,20 +63,12 @@ package final class UDPSocket: Sendable {
             pointer.withMemoryRebound(to: sockaddr.self, capacity: 1) { getsockname(descriptor, $0, &bound.length) }
         }
         guard named == 0, let local = bound.endpoint else { throw fail(errno) }
-        var pipes: [Int32] = [0, 0]
-        guard socketpair(AF_UNIX, Int32(SOCK_STREAM.rawValue | SOCK_CLOEXEC.rawValue), 0, &pipes) == 0 else {
-            throw fail(errno)
-        }
-        stopPipe = (pipes[0], pipes[1])
         self.descriptor = descriptor
+        self.use = use
         localEndpoint = local
     }
 
-    deinit {
-        close(descriptor)
-        close(stopPipe.read)
-        close(stopPipe.write)
-    }
+    deinit { close(descriptor) }
 
     /// The counters, by their names in `leasectl status`.
     package var counters: [String: UInt64] {
@@ -83,20 +87,32 @@ package final class UDPSocket: Sendable {
     @discardableResult package func send(_ bytes: [UInt8], to endpoint: Endpoint, from source: AnyIPAddress? = nil)
         -> Int32
     {
-        var envelope = Envelope(address: SocketAddress(endpoint), source: source)
+        bytes.withUnsafeBytes { send(Segments($0), to: endpoint, from: source) }
+    }
+
+    /// Sends datagrams in one call. The kernel refuses that for many reasons, such as a datagram above the MTU or a
+    /// card without checksum offload. Then each datagram gets a call of its own.
+    /// - Returns: the errno if the kernel has refused them all, and otherwise 0.
+    @discardableResult func send(_ segments: Segments, to endpoint: Endpoint, from source: AnyIPAddress? = nil) -> Int32
+    {
+        if segments.count > 1, sendMessage(segments, to: endpoint, from: source) == 0 { return 0 }
+        var code = sendDatagram(segments[0], to: endpoint, from: source)
+        for index in 1..<segments.count where sendDatagram(segments[index], to: endpoint, from: source) == 0 {
+            code = 0
+        }
+        return code
+    }
+
+    private func sendDatagram(_ bytes: UnsafeRawBufferPointer, to endpoint: Endpoint, from source: AnyIPAddress?)
+        -> Int32
+    {
         var code: Int32 = 0
         // Reading one refused datagram from the error queue makes the next one's error pending, so this may take many
-        // attempts.
-        for _ in 0..<64 {
-            let sent = bytes.withUnsafeBytes { buffer in
-                envelope.withMessage(UnsafeMutableRawBufferPointer(mutating: buffer)) { message in
-                    message.msg_controllen = source.map { Envelope.space(for: $0.family) } ?? 0
-                    return sendmsg(descriptor, &message, Int32(MSG_NOSIGNAL))
-                }
-            }
-            if sent == bytes.count { return 0 }
-            code = errno
+        // attempts. A socket for frames has no such queue.
+        for _ in 0..<(use == .gossip ? Self.maxErrors : 1) {
+            code = sendMessage(Segments(bytes), to: endpoint, from: source)
             switch code {
+            case 0: return 0
             // The call reports the pending error of an earlier datagram, perhaps to another destination. These
             // are the codes that the kernel gives to errors of ICMP and ICMPv6.
             case ECONNREFUSED, EHOSTUNREACH, ENETUNREACH, EHOSTDOWN, ENONET, EACCES: continue
@@ -113,89 +129,91 @@ package final class UDPSocket: Sendable {
         return code
     }
 
-    /// Ends `receive`.
-    package func stop() {
-        var byte: UInt8 = 1
-        _ = write(stopPipe.write, &byte, 1)
+    /// Calls sendmsg(2) once.
+    /// - Returns: 0, or the errno.
+    private func sendMessage(_ segments: Segments, to endpoint: Endpoint, from source: AnyIPAddress?) -> Int32 {
+        withUnsafeTemporaryAllocation(byteCount: ControlMessages.capacity, alignment: 8) { buffer in
+            var control = ControlMessages(in: buffer)
+            if let source { control.setSource(source) }
+            if segments.count > 1 { control.setSegmentLength(segments.length) }
+            var part = iovec(iov_base: .init(mutating: segments.bytes.baseAddress), iov_len: segments.bytes.count)
+            var message = msghdr()
+            message.msg_control = buffer.baseAddress
+            message.msg_controllen = control.length
+            message.msg_iovlen = 1
+            return SocketAddress(endpoint).withPointer { name, length in
+                message.msg_name = .init(mutating: name)
+                message.msg_namelen = length
+                return withUnsafeMutablePointer(to: &part) { part in
+                    message.msg_iov = part
+                    return sendmsg(descriptor, &message, Int32(MSG_NOSIGNAL | MSG_DONTWAIT)) < 0 ? errno : 0
+                }
+            }
+        }
     }
 
-    /// Receives datagrams on the calling thread until `stop`. Sleeps while there are none.
+    /// Ends receiving for good. shutdown(2) fails on a socket that is not connected, but still wakes its reader.
+    package func stop() {
+        isStopped.store(true, ordering: .releasing)
+        shutdown(descriptor, Int32(SHUT_RD))
+    }
+
+    /// Receives the datagrams of a socket for frames, on the calling thread, until `stop`.
+    func receiveBatches(_ handle: (Inbox) -> Void) {
+        let inbox = Inbox(maxBytes: Int(UInt16.max))
+        while !isStopped.load(ordering: .acquiring) {
+            if inbox.fill(from: descriptor) { handle(inbox) }
+        }
+    }
+
+    /// Receives gossip on the calling thread until `stop`. Sleeps while there are none.
     /// - Parameters:
-    ///   - longest: longer datagrams are dropped.
     ///   - wakeup: an eventfd that also ends the sleep, or -1.
     ///   - beforeSleep: called before each sleep. Returns the longest time to sleep in milliseconds, -1 for no limit.
     ///   - other: called before each sleep, too. Returns another descriptor to wait for, and what reads it.
     package func receive(
-        maxBytes: Int? = nil, wakeup: Int32 = -1, beforeSleep: () -> Int32 = { -1 },
+        wakeup: Int32 = -1, beforeSleep: () -> Int32 = { -1 },
         other: () -> (descriptor: Int32, read: @Sendable () -> Void)? = { nil },
         datagrams: ([ReceivedDatagram]) -> Void,
         unreachable: (Endpoint) -> Void
     ) {
-        var buffer = [UInt8](repeating: 0, count: (maxBytes ?? Self.maxDatagramBytes) + 1)
+        let inbox = Inbox(maxBytes: Self.maxDatagramBytes)
         var waited = [
             pollfd(fd: descriptor, events: Int16(POLLIN), revents: 0),
-            pollfd(fd: stopPipe.read, events: Int16(POLLIN), revents: 0),
             // poll(2) ignores a negative descriptor.
             pollfd(fd: wakeup, events: Int16(POLLIN), revents: 0),
             pollfd(fd: -1, events: Int16(POLLIN), revents: 0),
         ]
-        while true {
+        while !isStopped.load(ordering: .acquiring) {
             // If a signal interrupts poll(2), the results of the previous call remain.
             for index in waited.indices { waited[index].revents = 0 }
             let timeout = beforeSleep()
             let other = other()
-            waited[3].fd = other?.descriptor ?? -1
+            waited[2].fd = other?.descriptor ?? -1
             let ready = poll(&waited, nfds_t(waited.count), timeout)
             guard ready > 0 else {
                 // poll(2) fails while memory is short, or the limit of open files is below its number of descriptors.
                 if ready < 0, errno != EINTR { usleep(100_000) }
                 continue
             }
-            if waited[2].revents != 0 {
+            if waited[1].revents != 0 {
                 var count: UInt64 = 0
                 _ = read(wakeup, &count, MemoryLayout.size(ofValue: count))
             }
-            if waited[1].revents != 0 {
-                // Consume the byte, so that `receive` can be called again.
-                var byte: UInt8 = 0
-                _ = read(stopPipe.read, &byte, 1)
-                return
-            }
-            if waited[3].revents != 0 { other?.read() }
+            if waited[2].revents != 0 { other?.read() }
             guard waited[0].revents != 0 else { continue }
             if waited[0].revents & Int16(POLLERR) != 0 { drainErrors(unreachable) }
+            inbox.fill(from: descriptor)
+            counts.withLock { [truncated = inbox.truncated] in $0.truncated += UInt64(truncated) }
             var taken: [ReceivedDatagram] = []
-            // Dropped datagrams count, too: a flood of them must not delay `stop`.
-            for _ in 0..<Self.batch {
-                guard let received = receiveOne(&buffer) else { break }
-                if let received { taken.append(received) }
-            }
+            inbox.forEach { taken.append($0.copy) }
             if !taken.isEmpty { datagrams(taken) }
         }
     }
 
-    /// - Returns: Nil if no datagram is waiting, `.some(nil)` if one was dropped.
-    private func receiveOne(_ buffer: inout [UInt8]) -> ReceivedDatagram?? {
-        var envelope = Envelope(address: SocketAddress(), source: nil)
-        let count = buffer.withUnsafeMutableBytes { buffer in
-            envelope.withMessage(buffer) { recvmsg(descriptor, &$0, Int32(MSG_DONTWAIT)) }
-        }
-        guard count >= 0 else { return errno == EINTR || errno == ECONNREFUSED ? .some(nil) : nil }
-        // An empty datagram only keeps a router's mapping, or probes whether the port is open.
-        guard count > 0 else { return .some(nil) }
-        guard count < buffer.count else {
-            counts.withLock { $0.truncated += 1 }
-            return .some(nil)
-        }
-        guard let source = envelope.address.endpoint else { return .some(nil) }
-        var datagram = ReceivedDatagram(bytes: Array(buffer.prefix(count)), source: source, destination: envelope.local)
-        datagram.interfaceIndex = envelope.interfaceIndex
-        return datagram
-    }
-
     /// Reads the error queue. For each refused datagram, the kernel returns the destination as the sender's address.
     private func drainErrors(_ unreachable: (Endpoint) -> Void) {
-        for _ in 0..<Self.batch {
+        for _ in 0..<Self.maxErrors {
             var address = SocketAddress()
             var payload = [UInt8](repeating: 0, count: 64)
             var control = [UInt8](repeating: 0, count: 512)
@@ -230,106 +248,12 @@ package final class UDPSocket: Sendable {
     }
 }
 
-/// A datagram as it arrived.
-package struct ReceivedDatagram: Hashable, Sendable {
-    package var bytes: [UInt8]
-    package var source: Endpoint
-    /// The address of this machine to which it was sent. Nil for an IPv6 group.
-    package var destination: AnyIPAddress?
-    /// Where it came in. That need not be the interface which has the address.
-    var interfaceIndex: Int32?
-
-    package init(bytes: [UInt8], source: Endpoint, destination: AnyIPAddress? = nil) {
-        self.bytes = bytes
-        self.source = source
-        self.destination = destination
-    }
-}
-
-/// The peer's and this machine's address of a datagram, as sendmsg(2) and recvmsg(2) take them (IP_PKTINFO, ip(7)).
-private struct Envelope {
-    var address: SocketAddress
-    /// Room for the messages of both families.
-    private var control = [UInt8](repeating: 0, count: space(for: .v4) + space(for: .v6))
-
-    /// CMSG_SPACE of an in_pktinfo or an in6_pktinfo.
-    static func space(for family: IPFamily) -> Int { family == .v4 ? 32 : 40 }
-
-    init(address: SocketAddress, source: AnyIPAddress?) {
-        self.address = address
-        guard let source else { return }
-        let (level, type) = source.family == .v4 ? (IPPROTO_IP, IP_PKTINFO) : (IPPROTO_IPV6, IPV6_PKTINFO)
-        // in_pktinfo has an interface's index before the address, and both have four bytes after it.
-        let zeros: [UInt8] = [0, 0, 0, 0]
-        let info = (source.family == .v4 ? zeros : []) + source.networkBytes + zeros
-        var header = cmsghdr()
-        header.cmsg_len = MemoryLayout<cmsghdr>.size + info.count
-        header.cmsg_level = Int32(level)
-        header.cmsg_type = type
-        control.replaceSubrange(..<header.cmsg_len, with: withUnsafeBytes(of: header) { Array($0) } + info)
-    }
-
-    var local: AnyIPAddress? {
-        let bytes =
-            control.controlMessage(IPPROTO_IP, IP_PKTINFO)?.dropFirst(4).prefix(4)
-            ?? control.controlMessage(IPPROTO_IPV6, IPV6_PKTINFO)?.prefix(16)
-        return bytes.flatMap { AnyIPAddress(networkBytes: $0) }.flatMap { $0.isMulticast ? nil : $0 }
-    }
-
-    var interfaceIndex: Int32? {
-        let bytes =
-            control.controlMessage(IPPROTO_IP, IP_PKTINFO)?.prefix(4)
-            ?? control.controlMessage(IPPROTO_IPV6, IPV6_PKTINFO)?.dropFirst(16).prefix(4)
-        guard let bytes, bytes.count == 4 else { return nil }
-        return bytes.withUnsafeBytes { $0.loadUnaligned(as: Int32.self) }
-    }
-
-    mutating func withMessage(_ buffer: UnsafeMutableRawBufferPointer, _ call: (inout msghdr) -> Int) -> Int {
-        var part = iovec(iov_base: buffer.baseAddress, iov_len: buffer.count)
-        var message = msghdr()
-        message.msg_namelen = address.length
-        message.msg_iovlen = 1
-        message.msg_controllen = control.count
-        var name = address.storage
-        defer {
-            address.storage = name
-            address.length = message.msg_namelen
-        }
-        return withUnsafeMutableBytes(of: &name) { name in
-            control.withUnsafeMutableBytes { control in
-                withUnsafeMutablePointer(to: &part) { part in
-                    message.msg_name = name.baseAddress
-                    message.msg_control = control.baseAddress
-                    message.msg_iov = part
-                    return call(&message)
-                }
-            }
-        }
-    }
-}
-
-extension [UInt8] {
-    /// The data of one of the control messages in these bytes (cmsg(3)).
-    func controlMessage(_ level: Int, _ type: Int32) -> ArraySlice<UInt8>? {
-        let size = MemoryLayout<cmsghdr>.size
-        var rest = self[...]
-        while rest.count >= size {
-            let header = rest.withUnsafeBytes { $0.loadUnaligned(as: cmsghdr.self) }
-            guard header.cmsg_len >= size else { break }
-            if header.cmsg_level == level, header.cmsg_type == type {
-                return rest.prefix(header.cmsg_len).dropFirst(size)
-            }
-            rest = rest.dropFirst((header.cmsg_len + 7) & ~7)
-        }
-        return nil
-    }
-}
-
 /// The sockets of the `FrameRelay`.
 extension UDPSocket {
     /// A socket at a free port of all addresses in 127.0.0.0/8. Before Linux 5.7 it also listens on other interfaces.
     static func onLoopback() -> UDPSocket? {
-        try? UDPSocket(binding: Endpoint(address: .unspecified, port: 0)) {
+        try? UDPSocket(binding: Endpoint(address: .unspecified, port: 0), for: .frames) {
+            Socket.set($0, IPPROTO_IP, IP_PKTINFO, 1)
             Socket.set($0, SOL_SOCKET, SO_BINDTODEVICE, bytes: Array("lo".utf8))
         }
     }
@@ -338,7 +262,7 @@ extension UDPSocket {
     /// (SO_ATTACH_REUSEPORT_CBPF, socket(7)). Another feltd still finds the port taken: it binds without SO_REUSEPORT.
     func branch(at offset: Int, mask: UInt8) -> UDPSocket? {
         Socket.set(descriptor, SOL_SOCKET, SO_REUSEPORT, 1)
-        let branch = try? UDPSocket(binding: localEndpoint) {
+        let branch = try? UDPSocket(binding: localEndpoint, for: .frames) {
             Socket.set($0, SOL_SOCKET, SO_REUSEPORT, 1)
             Socket.set($0, IPPROTO_IP, IP_MULTICAST_ALL, 0)
             Socket.set($0, IPPROTO_IPV6, IPV6_MULTICAST_ALL, 0)
@@ -372,35 +296,5 @@ package struct SocketError: Error, Hashable, Sendable, CustomStringConvertible {
         case EACCES: return "\(what): permission denied; use a port above 1023"
         default: return "\(what): \(errorText(code))"
         }
-    }
-}
-
-/// Resolves host names on a separate thread, because a resolver may take long.
-package enum Resolver {
-    /// The addresses of `host`, at most 16. Empty if the name is unknown, or cannot be resolved now.
-    package static func resolve(_ host: HostPort, defaultPort: UInt16) async -> [Endpoint] {
-        let port = host.port ?? defaultPort
-        if let address = try? AnyIPAddress(parsing: host.host) { return [Endpoint(address: address, port: port)] }
-        return await withCheckedContinuation { continuation in
-            let isStarted = Threads.startIfPossible { continuation.resume(returning: lookUp(host.host, port)) }
-            if !isStarted { continuation.resume(returning: []) }
-        }
-    }
-
-    private static func lookUp(_ name: String, _ port: UInt16) -> [Endpoint] {
-        var hints = addrinfo()
-        hints.ai_family = AF_UNSPEC
-        hints.ai_socktype = Int32(SOCK_DGRAM.rawValue)
-        var first: UnsafeMutablePointer<addrinfo>?
-        guard getaddrinfo(name, nil, &hints, &first) == 0, let first else { return [] }
-        defer { freeaddrinfo(first) }
-        var found: [Endpoint] = []
-        for entry in sequence(first: first, next: { $0.pointee.ai_next }) {
-            let bytes = UnsafeRawBufferPointer(start: entry.pointee.ai_addr, count: Int(entry.pointee.ai_addrlen))
-            guard let address = SocketAddress(bytes: bytes).endpoint?.address else { continue }
-            let endpoint = Endpoint(address: address, port: port)
-            if !found.contains(endpoint), found.count < 16 { found.append(endpoint) }
-        }
-        return found
     }
 }

@@ -21,6 +21,13 @@ int clinux_pipe(int ends[2]);
 /// memfd_create(2) with MFD_CLOEXEC. Returns the descriptor, or -1 with errno.
 int clinux_memory_file(void);
 
+/// Whether memmem(3) finds the part. Swift's generic search is far slower.
+bool clinux_contains(const void *bytes, size_t length, const void *part, size_t part_length);
+
+/// recvmmsg(2) with MSG_WAITFORONE: a blocking socket waits only for the first message. `messages` is an array of
+/// struct mmsghdr. Returns the number of messages, or -1 with errno.
+int clinux_receive_messages(int descriptor, void *messages, unsigned int count);
+
 /// A packet socket (packet(7)) that receives ARP packets, and TCP and UDP to this port, on all interfaces. Needs
 /// CAP_NET_RAW. Returns the descriptor, or -1 with errno.
 int clinux_watch_packets(unsigned short port);

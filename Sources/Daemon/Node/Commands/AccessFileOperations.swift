@@ -38,7 +38,7 @@ package struct AccessFileOperations: Sendable {
         let refusals = request.force == true ? [] : risks.map { "\($0); to go on, add --force" }
         let faults = failedExpectations(of: wanted, in: new) + refusals.map { (0, ControlError(.conflict, $0)) }
         for (line, rule) in wanted.rules {
-            proposal.result.notes += view.notes(onContainerIn: rule, in: new).map { "line \(line): \($0)" }
+            proposal.result.notes += view.notes(onContainerIn: rule, policy).map { "line \(line): \($0)" }
         }
         try refuse(faults)
         for (line, traffic, isAllowed) in wanted.expectations {
@@ -133,7 +133,7 @@ package struct AccessFileOperations: Sendable {
             undone?.map { "it undoes `\($0)`, which was \(since)" }
             ?? ["so many commands were \(since) that it may undo some; compare it with `access export`"]
         let expelling = wanted.members.sorted { $0.key < $1.key }.compactMap { group, members -> String? in
-            let expelled = view.memberIDs.filter { before.includes(.group(group), $0) && !members.contains($0) }
+            let expelled = before.members(of: .group(group)).subtracting(members)
             func expels(_ nodes: Set<NodeID>) -> String {
                 "it expels \(nodes.map(view.name).sorted().listed(8)) from \(group)"
             }
@@ -168,7 +168,7 @@ package struct AccessFileOperations: Sendable {
         let invited = Set(
             view.memberIDs.compactMap { roster.invitation(roster.machines[$0]?.invitation) }.flatMap(\.groups))
         let groupLines = groups.sorted().map { group -> String in
-            let members = view.memberIDs.filter { policy.includes(.group(group), $0) }
+            let members = policy.members(of: .group(group))
             let isFilled = roster.invitedGroups.contains(group) || invited.contains(group)
             guard !members.isEmpty, !isFilled else { return "group \(group)" }
             return "group \(group) = " + members.map { words.word(for: .machine($0)) }.sorted().joined(separator: " ")

@@ -299,7 +299,7 @@ package struct AccessOperations: Sendable {
             result.notes.append("this cluster's backend carries no packets, so no machine enforces the rules")
         }
         if !isRemoval, let roster = proposal.roster {
-            result.notes += view.notes(onContainerIn: rule, in: roster)
+            result.notes += view.notes(onContainerIn: rule, view.policy(of: roster))
         }
         if isRemoval, let roster = proposal.roster, let others = view.rulesThatOverlap(rule, in: roster) {
             result.notes.append("some of that traffic is still allowed by \(others)")

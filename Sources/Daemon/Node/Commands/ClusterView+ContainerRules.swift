@@ -16,10 +16,12 @@ extension ClusterView {
     /// - Parameters:
     ///   - isStrict: refuses each word that could mean both. Otherwise machines win, unless a rule has the container.
     ///   - machines: finds a machine or a group.
-    func party(_ text: String, isReceiver: Bool, isStrict: Bool, machines: Resolver) throws -> AllowRule.Party {
+    func party(_ text: String, isReceiver: Bool, isStrict: Bool, in given: WordIndex? = nil, machines: Resolver) throws
+        -> AllowRule.Party
+    {
         let found: (party: AllowRule.Party, isExact: Bool)?
         do {
-            found = try container(text, machines: machines)
+            found = try container(text, in: given, machines: machines)
         } catch {
             // The part behind the dot is in doubt, which does not matter if the whole word names a machine.
             guard let plain = try meaning(of: text, machines) else { throw error }
@@ -55,7 +57,9 @@ extension ClusterView {
     }
 
     /// - Returns: `isExact` if the word has a whole ID or `group:`. No machine takes such a word by calling itself so.
-    func container(_ text: String, machines: Resolver) throws -> (party: AllowRule.Party, isExact: Bool)? {
+    func container(_ text: String, in given: WordIndex? = nil, machines: Resolver) throws -> (
+        party: AllowRule.Party, isExact: Bool
+    )? {
         var word = text.trimmed.lowercased()
         for ending in [".", "." + setup.configuration.instance.nameSuffix] where word.hasSuffix(ending) {
             word.removeLast(ending.count)
@@ -63,8 +67,7 @@ extension ClusterView {
         let parts = word.split(separator: ".", maxSplits: 1, omittingEmptySubsequences: false).map(String.init)
         guard parts.count == 2, NameLabel(parts[0])?.description == parts[0] else { return nil }
         let place = parts[1]
-        // In DNS, a machine has its name up to the first dot.
-        let labelled = memberIDs.map(name).filter { NameLabel(machine: $0)?.description == place }
+        let labelled = try wordIndex(given).names(labelled: place)
         let spellings = [place == Self.groupPrefix + "all" ? "all" : place] + (labelled.count == 1 ? labelled : [])
         for spelling in spellings {
             guard let host = try meaning(of: spelling, machines) else { continue }
@@ -90,12 +93,11 @@ extension ClusterView {
     }
 
     /// Returns notes on effects that may surprise an operator whose rule names a container.
-    /// - Parameter roster: with the rule.
-    func notes(onContainerIn rule: AllowRule, in roster: Roster) -> [String] {
+    /// - Parameter policy: with the rule.
+    func notes(onContainerIn rule: AllowRule, _ policy: AccessPolicy) -> [String] {
         guard let container = rule.to.container else { return [] }
-        let policy = policy(of: roster)
         let word = policy.name(of: rule.to)
-        let hosts = memberIDs.filter { policy.includes(rule.to.host, $0) }.sorted()
+        let hosts = policy.members(of: rule.to.host).sorted()
         let nameless = hosts.filter { gossip.ledger?.table[$0]?.record.access?.lacksNames == true }
         var notes: [String] = []
         if !nameless.isEmpty {
@@ -111,9 +113,7 @@ extension ClusterView {
                 "\(addresses.count) containers on \(name(of: node)) are called \(container), and all are opened: \(list)"
             )
         }
-        let wider = roster.rules.filter {
-            $0.to.container == nil && $0 != .everything && policy.overlap($0, rule, among: memberIDs)
-        }
+        let wider = policy.wholeMachineRules(overlapping: rule).filter { $0 != .everything }
         if !wider.isEmpty {
             notes.append("the whole machine is still open by \(wider.map { "`\(policy.words(of: $0))`" }.listed(4))")
         }
@@ -133,10 +133,7 @@ extension ClusterView {
         guard !isAllowed else { return notes }
         // The kernel judges the packet before the runtime forwards a published port.
         let parties = AllowRule(from: traffic.from, to: traffic.to.host)
-        let wider = policy.rules.filter { rule in
-            rule.to.container == nil && rule.services.contains { $0 != .icmp }
-                && policy.overlap(rule, parties, among: memberIDs)
-        }
+        let wider = policy.wholeMachineRules(overlapping: parties).filter { $0.services.contains { $0 != .icmp } }
         if !wider.isEmpty {
             let rules = wider.map { "`\(policy.words(of: $0))`" }.listed(4)
             notes.append("\(rules) opens the machine's own address, where a published port may lead to \(word)")
@@ -191,5 +188,23 @@ extension ClusterView {
             }
         }
         return verdicts
+    }
+}
+
+/// Questions for the result of `ClusterView.policy(of:)`, which has a name for each member.
+extension AccessPolicy {
+    func members(of party: AllowRule.Party) -> Set<NodeID> {
+        if case .machine(let node) = party { return names[node] == nil ? [] : [node] }
+        return Set(names.keys.filter { includes(party, $0) })
+    }
+
+    /// The rules that open whole machines to some of the same traffic.
+    fileprivate func wholeMachineRules(overlapping rule: AllowRule) -> [AllowRule] {
+        let (senders, receivers) = (members(of: rule.from), members(of: rule.to.host))
+        let concerned = senders.union(receivers)
+        // The first test is cheap, and rules out most. No container includes a machine.
+        return rules.filter { other in
+            receivers.contains { includes(other.to, $0) } && overlap(other, rule, among: concerned)
+        }
     }
 }

@@ -24,23 +24,23 @@ extension ClusterView {
     /// Lists show the name that a machine gives itself, while the roster knows whose name it is. If the two disagree, the
     /// command is refused with both IDs. The name of a waiting machine is only a claim, and leads nowhere.
     /// - Parameters:
-    ///   - given: by default this node's roster.
+    ///   - given: by default that of this node's roster.
     ///   - prefersLive: see `NodeChoice.pick`. It only chooses among machines that rightly share the name.
     /// - Returns: for a replacement, the successor if the name has passed to it.
     func machine(
-        _ text: String, for use: Use = .ordinary, in given: Roster? = nil, prefersLive: Bool? = nil
+        _ text: String, for use: Use = .ordinary, in given: WordIndex? = nil, prefersLive: Bool? = nil
     ) throws(ControlError) -> NodeID {
-        guard let roster = given ?? roster else { throw describe(AccessError.notManaged) }
+        let index = try wordIndex(given)
+        let (roster, names) = (index.roster, index.names)
         let word = text.trimmed
         if word == NodeChoice.own { return nodeID }
-        let shown = members(called: word).filter { !roster.hasRemoved($0) }
-        if let node = try machine(identifiedBy: word, in: roster) {
+        let shown = index.members(called: word).filter { !roster.hasRemoved($0) }
+        if let node = try machine(identifiedBy: word, in: index) {
             guard let other = shown.subtracting([node]).min() else { return node }
             throw ControlError(
                 .conflict,
                 "\(quoted(word)) is the ID of \(node), and the name of \(other); give another number of digits")
         }
-        let names = RosterNames(roster)
         let (listed, removed) = (names.listed(word), names.removed(word))
         var present = listed.union(shown)
         var mayBeRepetition = use == .removal
@@ -75,28 +75,16 @@ extension ClusterView {
         return try pick(word, from: present, prefersLive: shareName ? prefersLive : nil)
     }
 
-    private func machine(identifiedBy text: String, in roster: Roster) throws(ControlError) -> NodeID? {
+    private func machine(identifiedBy text: String, in index: WordIndex) throws(ControlError) -> NodeID? {
         let word = text.lowercased()
         if let node = NodeID(hexadecimal: word) { return node }
-        guard word.utf8.count >= 8 else { return nil }
-        let others = roster.removals.map(\.nodeID) + (gossip.access?.waiting.map(\.nodeID) ?? [])
-        for nodes in [memberIDs.union(roster.machines.keys), Set(others)] {
-            let found = nodes.filter { $0.description.hasPrefix(word) }
-            if !found.isEmpty { return try pick(word, from: found, prefersLive: nil) }
+        guard word.utf8.count >= 8, word.allSatisfy(\.isHexDigit) else { return nil }
+        var found = index.members(beginningWith: word)
+        if found.isEmpty {
+            let others = index.roster.removals.map(\.nodeID) + (gossip.access?.waiting.map(\.nodeID) ?? [])
+            found = Set(others.filter { $0.description.hasPrefix(word) })
         }
-        return nil
-    }
-
-    /// The members that call themselves so.
-    private func members(called name: String) -> Set<NodeID> {
-        let (word, records) = (name.lowercased(), gossip.ledger?.table.all.map(\.record) ?? [])
-        let isMember = { (node: NodeID) in node != gossip.nodeID || gossip.access?.isOutside != true }
-        return Set(records.filter { $0.name.lowercased() == word }.map(\.nodeID).filter(isMember))
-    }
-
-    /// The machines that have a group's name too, in the roster or in the lists.
-    func namesakes(ofGroup group: String) -> Set<NodeID> {
-        members(called: group).union(roster.map { RosterNames($0).listed(group) } ?? [])
+        return found.isEmpty ? nil : try pick(word, from: found, prefersLive: nil)
     }
 
     private func pick(_ word: String, from nodes: Set<NodeID>, prefersLive: Bool?) throws(ControlError) -> NodeID {
@@ -115,24 +103,28 @@ extension ClusterView {
 
     /// Anybody can knock under any name, so only a listed machine is found by its name.
     func machineToApprove(_ text: String) throws(ControlError) -> NodeID {
-        guard let roster else { throw describe(AccessError.notManaged) }
-        let (word, names) = (text.trimmed.lowercased(), RosterNames(roster))
-        let isID = try machine(identifiedBy: word, in: roster) != nil || text.trimmed == NodeChoice.own
+        let index = try wordIndex()
+        let (word, names) = (text.trimmed.lowercased(), index.names)
+        let isID = try machine(identifiedBy: word, in: index) != nil || text.trimmed == NodeChoice.own
         let waiting = gossip.access?.waiting.filter { $0.name.lowercased() == word }.map(\.nodeID) ?? []
-        let unlisted = names.removed(word).union(waiting).union(members(called: word)).subtracting(roster.machines.keys)
-        guard !isID, !unlisted.isEmpty else { return try machine(text) }
+        let unlisted = names.removed(word).union(waiting).union(index.members(called: word)).subtracting(
+            index.roster.machines.keys)
+        guard !isID, !unlisted.isEmpty else { return try machine(text, in: index) }
         throw ControlError(
             .conflict,
             "any machine can call itself \(quoted(text)); check its address in `leasectl access`, and give its ID: "
-                + unlisted.union(names.listed(word)).union(members(called: word)).sorted().map(\.description).listed(4))
+                + unlisted.union(names.listed(word)).union(index.members(called: word)).sorted().map(\.description)
+                .listed(4))
     }
 
     /// The end of a refusal: how to pass a listed machine's place to the only live one of its name. Empty without such a
     /// pair. A listed machine that has renamed itself so does not count.
-    func replacementAdvice(for word: String) -> String {
-        guard let roster else { return "" }
-        let listed = RosterNames(roster).listed(word.trimmed)
-        let newcomers = members(called: word.trimmed).filter { roster.machines[$0] == nil && !roster.hasRemoved($0) }
+    func replacementAdvice(for word: String, in given: WordIndex? = nil) -> String {
+        guard let index = try? wordIndex(given) else { return "" }
+        let (roster, listed) = (index.roster, index.names.listed(word.trimmed))
+        let newcomers = index.members(called: word.trimmed).filter {
+            roster.machines[$0] == nil && !roster.hasRemoved($0)
+        }
         let live = listed.union(newcomers).filter(gossip.isLive)
         let absent = listed.subtracting(live).sorted()
         let inRules = absent.first { node in roster.rules.contains { $0.names(node) } }
@@ -181,19 +173,19 @@ extension ClusterView {
     }
 
     /// The parties that a word may mean, a group first. Never empty.
-    /// - Parameter given: by default this node's roster.
-    func meanings(of text: String, in given: Roster? = nil) throws(ControlError) -> [AllowRule.Party] {
-        guard let roster = given ?? roster else { throw describe(AccessError.notManaged) }
-        let (word, names) = (text.trimmed.lowercased(), RosterNames(roster))
+    /// - Parameter given: by default that of this node's roster.
+    func meanings(of text: String, in given: WordIndex? = nil) throws(ControlError) -> [AllowRule.Party] {
+        let index = try wordIndex(given)
+        let (word, names) = (text.trimmed.lowercased(), index.names)
         if word == "all" { return [.all] }
-        if names.isGroup(word) { return [.group(word)] + namesakes(ofGroup: word).sorted().map { .machine($0) } }
+        if names.isGroup(word) { return [.group(word)] + index.namesakes(ofGroup: word).sorted().map { .machine($0) } }
         if word.hasPrefix(Self.groupPrefix), case let group = String(word.dropFirst(Self.groupPrefix.count)),
             names.isGroup(group)
         {
             return [.group(group)]
         }
         do throws(ControlError) {
-            return [.machine(try machine(text, in: roster))]
+            return [.machine(try machine(text, in: index))]
         } catch {
             guard error.code == .notFound else { throw error }
             throw ControlError(
@@ -205,17 +197,20 @@ extension ClusterView {
 
     /// The party of a new rule. A word that names a group and a machine means the group only if it has done so in the
     /// rules so far, or if the group holds nothing but that machine.
-    /// - Parameter given: by default this node's roster.
-    func party(_ text: String, in given: Roster? = nil) throws(ControlError) -> AllowRule.Party {
-        guard let roster = given ?? roster else { throw describe(AccessError.notManaged) }
-        let meanings = try meanings(of: text, in: roster)
+    /// - Parameter given: by default that of this node's roster.
+    func party(_ text: String, in given: WordIndex? = nil) throws(ControlError) -> AllowRule.Party {
+        let index = try wordIndex(given)
+        let meanings = try meanings(of: text, in: index)
         guard meanings.count > 1, case .group(let group) = meanings[0] else { return meanings[0] }
-        let machines = namesakes(ofGroup: group)
+        let (roster, machines) = (index.roster, index.namesakes(ofGroup: group))
         let inGroup = Set(policy(of: roster).groups.filter { $0.value.contains(group) }.keys)
         let namesMachine = roster.rules.contains { rule in machines.contains(where: rule.names) }
         guard !namesMachine, roster.groupsInRules.contains(group) || inGroup == machines else { throw ambiguity(group) }
         return meanings[0]
     }
+
+    /// See `WordIndex.namesakes`. Empty in an open cluster.
+    func namesakes(ofGroup group: String) -> Set<NodeID> { (try? wordIndex())?.namesakes(ofGroup: group) ?? [] }
 
     func ambiguity(_ word: String) -> ControlError {
         ControlError(.conflict, "\(quoted(word)) names a group and a machine; \(disambiguation(word))")

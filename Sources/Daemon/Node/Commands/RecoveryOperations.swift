@@ -226,7 +226,7 @@ extension ClusterView {
     fileprivate func machineToReplace(in plan: RecoveryPlan, _ request: RecoveryRequest) throws(ControlError) -> NodeID?
     {
         if let word = request.replace {
-            let node = try machine(word, for: .replacement(by: nodeID), in: plan.base)
+            let node = try machine(word, for: .replacement(by: nodeID), in: WordIndex(self, plan.base))
             return node == nodeID ? nil : node
         }
         // The copy may be older than this machine's own recovery, whose replacement must stand.

@@ -60,6 +60,17 @@ import Testing
         return all
     }
 
+    /// For `add element`, nft would read the sets of all programs.
+    @Test(.needs(.namespaces)) func `a table's elements are part of its definition`() throws {
+        let contents = try #require(try allRules(.v4).map(\.contents).first { $0.sets.contains(.sources) })
+        let script = contents.script(for: "felt", elements: ["sources": ["192.0.2.7", "10.244.7.0"]])
+        #expect(!script.contains("add element"))
+        try inPrivateNamespace {
+            try shell("nft -f - <<'END'\n\(script)END")
+            #expect(try shell("nft list set ip felt sources").contains("elements = { 10.244.7.0, 192.0.2.7 }"))
+        }
+    }
+
     @Test(.needs(.namespaces), arguments: IPFamily.allCases) func `netlink and nft write the same table`(
         family: IPFamily
     ) throws {

@@ -25,9 +25,10 @@ package final class MemberSets: Sendable {
 
         var hasPairs: Bool { self == .senders || self == .senders6 }
 
-        func declaration(in family: IPFamily) -> String {
+        /// The expression whose values the set holds, in nft's syntax.
+        func key(in family: IPFamily) -> String {
             let source = hasPairs ? " . \(sourceFamily(in: family).innerSource)" : ""
-            return "set \(rawValue) { typeof \(family.keyword) saddr\(source); }"
+            return "\(family.keyword) saddr\(source)"
         }
     }
 
@@ -148,16 +149,15 @@ package final class MemberSets: Sendable {
         }
     }
 
-    /// The commands of nft that add those elements.
-    func script(for names: [Name], in table: String) -> String {
-        let family = state.withLock { $0.family }
-        return names.map { name in
-            let words = elements(of: name, replacing: table).map { element in
+    /// Those elements in nft's syntax.
+    func words(for names: [Name], replacing table: String) -> TableContents.Elements {
+        var words = TableContents.Elements()
+        for name in names {
+            words[name.rawValue] = elements(of: name, replacing: table).map { element in
                 element.enumerated().map { $0 == 0 ? "\($1)" : $1.asNumber }.joined(separator: " . ")
             }
-            let list = words.joined(separator: ", ")
-            return words.isEmpty ? "" : "add element \(family.keyword) \(table) \(name.rawValue) { \(list) }\n"
-        }.joined()
+        }
+        return words
     }
 
     /// Changes only the elements of the members that differ.

@@ -18,6 +18,9 @@ struct TableContents: Equatable {
         var mayLoadLater = false
     }
 
+    /// The elements of sets in nft's syntax, by the set's name.
+    typealias Elements = [String: [String]]
+
     var network: IPv4Block
     var counters: [String] = []
     var sets: [MemberSets.Name] = []
@@ -37,31 +40,29 @@ struct TableContents: Equatable {
 
     /// The input for `nft -f -`. It replaces an existing table atomically, and adds the table first because deleting a
     /// missing one is an error.
-    func script(for table: String) -> String {
-        "add table \(family) \(table)\ndelete table \(family) \(table)\n" + definition(of: table)
+    func script(for table: String, elements: Elements = [:]) -> String {
+        "add table \(family) \(table)\ndelete table \(family) \(table)\n" + definition(of: table, elements: elements)
     }
 
     /// Writes the table atomically, or in parts if it is too large for that. Deleting one makes nft wait 20 ms for the
     /// kernel, so a new table is only added.
     /// - Parameters:
     ///   - bridges: the trusted ones.
-    ///   - more: further commands for the same transaction.
+    ///   - members: the elements of `sets`.
     ///   - timeout: see `FirewallCommand.run`.
-    func load(as table: String, bridges: [String] = [], with more: String = "", timeout: Duration? = nil)
+    func load(as table: String, bridges: [String] = [], members: Elements = [:], timeout: Duration? = nil)
         throws(FirewallError)
     {
-        var text = exists(table) ? script(for: table) : definition(of: table)
-        if !bridges.isEmpty, listsBridges {
-            let names = bridges.map { "\"\($0)\"" }.joined(separator: ", ")
-            text += "add element \(family) \(table) \(TrustedBridges.set) { \(names) }\n"
-        }
+        var elements = members
+        elements[TrustedBridges.set] = bridges.map { "\"\($0)\"" }
+        let text = exists(table) ? script(for: table, elements: elements) : definition(of: table, elements: elements)
         do {
-            _ = try FirewallCommand.run(["nft", "-f", "-"], text + more, timeout: timeout)
+            _ = try FirewallCommand.run(["nft", "-f", "-"], text, timeout: timeout)
         } catch {
             guard error.isTooLarge, chains.contains(where: \.mayLoadLater) else { throw error }
             var first = self
             first.chains = chains.map { $0.mayLoadLater ? Chain(name: $0.name, rules: []) : $0 }
-            try first.load(as: table, bridges: bridges, with: more, timeout: timeout)
+            try first.load(as: table, bridges: bridges, members: members, timeout: timeout)
             return try fill(chains.filter(\.mayLoadLater)[...], in: table)
         }
         // If the kernel refuses this, nft's encoding is better than none.
@@ -120,11 +121,16 @@ struct TableContents: Equatable {
         (try? FirewallTable.all())?.contains { $0.family == number && $0.name == table } ?? true
     }
 
-    private func definition(of table: String) -> String {
+    /// The elements stand inside their sets. For `add element`, nft would first fetch those of all programs' sets.
+    private func definition(of table: String, elements: Elements = [:]) -> String {
+        func set(_ name: String, of key: String) -> String {
+            let list = elements[name, default: []].joined(separator: ", ")
+            return "set \(name) { typeof \(key);\(list.isEmpty ? "" : " elements = { \(list) };") }"
+        }
         var lines = ["table \(family) \(table) {"] + counters.map { "counter \($0) { }" }
-        lines += sets.map { $0.declaration(in: ipFamily ?? .v4) } + denials.map(Denials.declaration)
+        lines += sets.map { set($0.rawValue, of: $0.key(in: ipFamily ?? .v4)) } + denials.map(Denials.declaration)
         // With `type ifname`, nft 1.1.3 writes a set on which an older nft or firewalld crashes.
-        if listsBridges { lines.append("set \(TrustedBridges.set) { typeof iifname; }") }
+        if listsBridges { lines.append(set(TrustedBridges.set, of: "iifname")) }
         if listsDropped {
             let limits = "size \(OtherNetworkRules.maxDropped); timeout \(OtherNetworkRules.droppedSeconds)s;"
             lines.append(

@@ -118,8 +118,8 @@ struct TrafficTableDriver {
         }
         func load(timeout: Duration?) -> FirewallError? {
             do {
-                let elements = members.script(for: planned.sets, in: table.name)
-                try planned.load(as: table.name, bridges: bridges.names, with: elements, timeout: timeout)
+                let elements = members.words(for: planned.sets, replacing: table.name)
+                try planned.load(as: table.name, bridges: bridges.names, members: elements, timeout: timeout)
                 return nil
             } catch {
                 return error

@@ -267,6 +267,22 @@ import Testing
         #expect(selections(&bench) == 0 && bench.reconciliations() == 0)
     }
 
+    @Test func `a container's link starts only the search for the first container, also during a search`() throws {
+        var bench = try Bench()
+        func searches(_ bench: inout Bench) -> Int {
+            bench.count { if case .searchContainers = $0 { true } else { false } }
+        }
+        bench.situation.awaitsContainers = true
+        for _ in 0..<3 { bench.give(.containersChanged) }
+        #expect(searches(&bench) == 1)
+        bench.give(.containersSearched)
+        #expect(searches(&bench) == 1)
+        bench.situation.awaitsContainers = false
+        bench.give(.containersSearched)
+        bench.give(.containersChanged)
+        #expect(bench.effects.isEmpty)
+    }
+
     @Test(arguments: [true, false])
     func `the first routes wait for the filter, but not for a tool that hangs`(hangs: Bool) throws {
         var bench = try Bench()

@@ -49,6 +49,8 @@ package struct Reconciler: Sendable {
         case leasePublished(IPv4Block?, problem: String?)
         /// Links, addresses or the default route have changed.
         case networkChanged
+        /// Only a container's link has changed.
+        case containersChanged
         /// Peers may answer through another address than the underlay's.
         case underlayInvalidated
         case underlaySelected(Result<Underlay, UnderlaySelectionError>)
@@ -111,7 +113,7 @@ package struct Reconciler: Sendable {
     /// Why the files for container runtimes could not be written.
     private var publishingProblem: String?
     private var selection = Job.idle
-    private var isSearching = false
+    private var search = Job.idle
     /// Until when the first routes wait for the filter. Nil before that wait has begun.
     private var filterTimeout: Instant?
     private var awaitsFilter = false
@@ -167,13 +169,14 @@ package struct Reconciler: Sendable {
         case .networkChanged:
             searchContainers(situation)
             selectUnderlay()
+        case .containersChanged: searchContainers(situation)
         case .underlayInvalidated: selectUnderlay()
         case .underlaySelected(let outcome): selected(outcome, situation, now)
         case .rulesChanged:
             rules.noteChange()
             keepRules(situation, now)
         case .rulesKept(let report): rulesKept(report, situation, now)
-        case .containersSearched: isSearching = false
+        case .containersSearched: if search.finish() { searchContainers(situation) }
         case .audit(let includingRules):
             routes.readAllRoutesNext()
             reconcile(situation, now)
@@ -277,9 +280,7 @@ package struct Reconciler: Sendable {
     }
 
     private mutating func searchContainers(_ situation: Situation) {
-        guard !isSearching, situation.awaitsContainers else { return }
-        isSearching = true
-        effects.append(.searchContainers)
+        if situation.awaitsContainers, search.request() { effects.append(.searchContainers) }
     }
 
     // MARK: The underlay

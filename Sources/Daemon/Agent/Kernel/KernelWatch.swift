@@ -26,6 +26,7 @@ final class KernelWatch: Sendable {
     private let isReconcileQueued = Flag()
     private let isFullReconcileQueued = Flag()
     private let isSelectionQueued = Flag()
+    private let isSearchQueued = Flag()
     private let isComparisonQueued = Flag()
     private let isLinkQueued = Flag()
 
@@ -50,12 +51,13 @@ final class KernelWatch: Sendable {
     ///   - requester: the port of the socket that changes the entries.
     ///   - isEcho: whether changes of neighbours and forwarding entries agree with the plan.
     ///   - linkChanged: called when `takeLinkChanges` has something.
-    ///   - underlayMayMove: called when links, addresses or default routes have changed.
+    ///   - networkChanged: called when links, addresses or default routes have changed.
     ///   - entriesMayDiffer: called when the kernel may differ from the plan. True if another program's route may take
     ///     precedence over one of ours.
     func start(
         requester: UInt32, log: Logger, isEcho: @escaping @Sendable ([NetlinkNotification]) async -> Bool,
-        linkChanged: @escaping @Sendable () async -> Void, underlayMayMove: @escaping @Sendable () async -> Void,
+        linkChanged: @escaping @Sendable () async -> Void,
+        networkChanged: @escaping @Sendable (NetworkChanges.Kind) async -> Void,
         entriesMayDiffer: @escaping @Sendable (Bool) async -> Void
     ) {
         Threads.start { [self] in
@@ -66,11 +68,14 @@ final class KernelWatch: Sendable {
                     $0.gate = monitor.gate
                     $0.cancellation = monitor.cancellation
                 }
+                var changes = try? NetworkChanges()
                 while let notifications = try monitor.next() {
+                    if changes == nil || notifications.contains(.overrun) { changes = try? NetworkChanges() }
                     let interest = state.withLock { $0.interest }
                     if collectLinkChanges(notifications, interest) { Self.once(isLinkQueued, linkChanged) }
-                    if notifications.contains(where: { Self.mayMoveUnderlay($0) && interest?.isOwn($0) != true }) {
-                        Self.once(isSelectionQueued, underlayMayMove)
+                    for notification in notifications where interest?.isOwn(notification) != true {
+                        guard let kind = changes == nil ? .network : changes?.classify(notification) else { continue }
+                        Self.once(kind == .network ? isSelectionQueued : isSearchQueued) { await networkChanged(kind) }
                     }
                     let concerning = notifications.filter { interest?.concerns($0) ?? true }
                     guard !concerning.isEmpty else { continue }
@@ -143,13 +148,4 @@ final class KernelWatch: Sendable {
     }
 
     func stop() { state.withLock { $0.cancellation }?.cancel() }
-
-    private static func mayMoveUnderlay(_ notification: NetlinkNotification) -> Bool {
-        switch notification {
-        case .removed(let object): mayMoveUnderlay(object)
-        case .overrun, .link, .address: true
-        case .route(let route): route.destination.prefixLength == 0
-        default: false
-        }
-    }
 }

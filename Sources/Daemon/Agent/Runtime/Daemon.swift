@@ -95,9 +95,9 @@ actor Daemon {
             requester: requester, log: log,
             isEcho: { [worker = context.dataplane] in await worker.isConfirmed(by: $0) },
             linkChanged: { [weak self] in await self?.readLinkChanges() },
-            underlayMayMove: { [weak self, deviceWatch] in
-                deviceWatch.networkChanged()
-                await self?.feedReconciler(.networkChanged)
+            networkChanged: { [weak self, deviceWatch] kind in
+                if kind == .network { deviceWatch.networkChanged() }
+                await self?.feedReconciler(kind == .network ? .networkChanged : .containersChanged)
             },
             entriesMayDiffer: { [weak self] in await self?.feedReconciler(.kernelChanged(mayBeInFront: $0)) })
         firewallWatch.start(table: context.configuration.instance.table, log: log) { [weak self] in

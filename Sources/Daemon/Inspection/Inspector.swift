@@ -343,10 +343,10 @@ package struct Inspector {
             rows += texts.map { RouteRow(kind, object, node: nodes[object], expected: nil, actual: $0) }
         }
         func order(_ row: RouteRow) -> (AnyIPAddress, String, String) {
-            let base = (try? AnyIPBlock(parsing: row.object))?.base ?? (try? AnyIPAddress(parsing: row.object))
+            let base = try? AnyIPAddress(parsing: row.object.prefix { $0 != "/" })
             return (base ?? .unspecified, row.object, row.expected ?? row.actual ?? "")
         }
-        return rows.sorted { order($0) < order($1) }
+        return rows.map { (row: $0, order: order($0)) }.sorted { $0.order < $1.order }.map(\.row)
     }
 }
 

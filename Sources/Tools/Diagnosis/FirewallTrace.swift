@@ -235,7 +235,7 @@ struct TracedDrop: Equatable {
     var output: String?
 
     static func all(in text: String) -> [TracedDrop] {
-        TracedPacket.all(in: text).compactMap { packet in
+        TracedPacket.all(in: text, onlyDropped: true).compactMap { packet in
             guard let chain = packet.droppingChain, packet.transport != .icmp else { return nil }
             return TracedDrop(
                 source: packet.source, destination: packet.destination, port: packet.destinationPort, chain: chain,

@@ -21,29 +21,34 @@ struct TracedPacket: Equatable {
 
     /// Parses lines of the form: trace id ID FAMILY TABLE CHAIN, then `packet: …`, `rule … (verdict …)` or `policy …`.
     /// Each base chain describes the packet again. A packet that passes a bridge gets another id.
-    static func all(in text: String) -> [TracedPacket] {
-        var packets: [TracedPacket] = []
+    /// - Parameter onlyDropped: saves parsing the others, of which a trace of many machines has thousands.
+    static func all(in text: String, onlyDropped: Bool = false) -> [TracedPacket] {
+        var sightings: [(packet: Substring, chain: String?, rule: String?)] = []
         var latest: [Substring: Int] = [:]
-        for line in text.split(separator: "\n") {
-            let words = line.split(separator: " ", maxSplits: 6, omittingEmptySubsequences: true)
+        for line in text.utf8.split(separator: UInt8(ascii: "\n")) {
+            let words = line.split(separator: UInt8(ascii: " "), maxSplits: 6).map(Substring.init)
             guard words.count == 7, words[0] == "trace", words[1] == "id" else { continue }
             let (id, rest) = (words[2], words[6])
             if rest.hasPrefix("packet:") {
-                let packet = TracedPacket(words: rest.split(separator: " "))
-                latest[id] = packet == nil ? nil : packets.count
-                if let packet { packets.append(packet) }
+                latest[id] = sightings.count
+                sightings.append((rest, nil, nil))
                 continue
             }
             guard let index = latest[id] else { continue }
             if rest.hasPrefix("rule "), let end = rest.firstRange(of: " (verdict drop)") {
-                packets[index].droppingRule = withoutCounter(rest[..<end.lowerBound].dropFirst(5))
+                sightings[index].rule = withoutCounter(rest[..<end.lowerBound].dropFirst(5))
             } else if !rest.hasPrefix("policy drop") {
                 continue
             }
-            packets[index].droppingChain = words[3...5].joined(separator: " ")
+            sightings[index].chain = words[3...5].joined(separator: " ")
             latest[id] = nil
         }
-        return packets
+        return sightings.filter { !onlyDropped || $0.chain != nil }.compactMap { description, chain, rule in
+            var packet = TracedPacket(words: description.split(separator: " "))
+            packet?.droppingChain = chain
+            packet?.droppingRule = rule
+            return packet
+        }
     }
 
     /// Removes `counter packets 7 bytes 432`, which changes with every packet.

@@ -1,3 +1,4 @@
+internal import CLinux
 internal import CNetlink
 internal import Glibc
 internal import POSIX
@@ -96,6 +97,7 @@ extension NetlinkMessage {
     private var usesConnections: Bool {
         let expressions = attributes(after: 4).first { UInt32($0.type) == NFTA_RULE_EXPRESSIONS.rawValue }?.value
         let names = ["\0ct\0", "\0nat\0", "\0conntrack\0", "\0state\0", "NAT\0", "NETMAP\0"]
-        return names.contains { expressions?.contains($0.utf8) == true }
+        guard let expressions, let start = expressions.baseAddress else { return false }
+        return names.contains { clinux_contains(start, expressions.count, $0, $0.utf8.count) }
     }
 }

@@ -126,7 +126,7 @@ package struct Node: Sendable {
             if let problem { report { $0.messages(aboutFailedHandOver: problem) } }
             continueStop()
         case .namesRestored(let hasLists, let archived): feedNames(.restored(hasLists: hasLists, archived: archived))
-        case .namesAdded: feedNames(.changed)
+        case .namesAdded: feedNames(.added)
         }
         if answered == nil { runCommands() }
         defer { effects = [] }

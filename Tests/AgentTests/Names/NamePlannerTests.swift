@@ -101,7 +101,9 @@ import Testing
         #expect(try bench.addedLists(after: 2.4) == [])
         #expect(try bench.addedLists(after: 2.5) == lists)
         for list in lists { cluster.simulation.give(.document(list), to: 0) }
-        #expect(try bench.situation(after: .changed, 2.5)?.awaited == [])
+        #expect(try bench.situation(after: .listsChanged, 2.5) == nil, "the lists share one update")
+        #expect(try bench.situation(after: .added, 2.5)?.awaited == [])
+        #expect(try bench.situation(after: .listsChanged, 2.5) != nil)
     }
 
     @Test func `a machine that answers has fifteen seconds to send its current list`() throws {

@@ -32,7 +32,10 @@ struct NamePlanner: Sendable {
         case start
         /// Gossip has the lists of the run directory again. `archived`: those from before the boot.
         case restored(hasLists: Bool, archived: [SignedDocument])
-        /// Lists, owners, the roster or the guests have changed.
+        /// Gossip has the lists of `Effect.add`.
+        case added
+        case listsChanged
+        /// Owners, the roster or the guests have changed.
         case changed
         /// The records or the liveness of these peers have changed.
         case peersChanged([NodeID])
@@ -43,7 +46,7 @@ struct NamePlanner: Sendable {
         /// Read the saved lists, pass them to gossip, and then give `restored`.
         case restore
         case update(NameSituation)
-        /// Pass these lists to gossip, and then give `changed`.
+        /// Pass these lists to gossip, and then give `added`.
         case add([SignedDocument])
     }
 
@@ -78,6 +81,8 @@ struct NamePlanner: Sendable {
     private var deadlines: [Instant] = []
     private var archived = ArchivedLists()
     private var phase = Phase.new
+    /// How many `Effect.add` are under way. Each update reads all records, so their lists share one.
+    private var additions = 0
     private var facts: [NodeID: Facts] = [:]
     /// The time until which a peer that has not been heard since the start counts as live if it was live before.
     private let graceEnd: Instant
@@ -98,6 +103,8 @@ struct NamePlanner: Sendable {
             phase = .running
             archived = ArchivedLists(lists, beside: gossip.documents(of: .names), at: now)
             deadlines = archived.deadlines + (hasLists || !lists.isEmpty ? [graceEnd] : [])
+        case .added: additions -= 1
+        case .listsChanged: guard additions == 0 else { return nil }
         case .changed: break
         case .peersChanged(let nodes):
             var hasChanged = false
@@ -112,7 +119,10 @@ struct NamePlanner: Sendable {
             let due = archived.due(beside: gossip.documents(of: .names), at: now) {
                 gossip.isLive($0) && !gossip.isInDoubt($0)
             }
-            if !due.isEmpty { return .add(due) }
+            if !due.isEmpty {
+                additions += 1
+                return .add(due)
+            }
         }
         guard phase == .running, let ledger = gossip.ledger else { return nil }
         func isLive(_ node: NodeID) -> Bool {
@@ -216,16 +226,18 @@ extension NamesStatus {
 extension [GossipEffect] {
     /// The inputs for the `NamePlanner` that follow from these effects.
     var nameInputs: [NamePlanner.Input] {
-        var (peers, hasChanged) = ([NodeID](), false)
+        var peers: [NodeID] = []
+        var change: NamePlanner.Input?
         for effect in self {
             switch effect {
             case .peersChanged(let nodes): peers += nodes
             case .event(.liveness(let node, _)): peers.append(node)
-            case .documentsChanged, .ownersChanged, .commit, .rosterChanged: hasChanged = true
+            case .documentsChanged: change = change ?? .listsChanged
+            case .ownersChanged, .commit, .rosterChanged: change = .changed
             default: break
             }
         }
-        return (peers.isEmpty ? [] : [.peersChanged(peers)]) + (hasChanged ? [.changed] : [])
+        return (peers.isEmpty ? [] : [.peersChanged(peers)]) + (change.map { [$0] } ?? [])
     }
 }
 

@@ -73,6 +73,7 @@ final class InstalledMachine {
             verb=$1 unit=
             for word; do case $word in --now) verb=start ;; -*) ;; *) unit=${word%.service} ;; esac; done
             file=/run/systemd/$unit
+            [ "$1" != enable ] || : >"$file.enabled"
             launch() {
                 flock -n "$file.lock" true || return 0
                 setsid flock --no-fork "$file.lock" "$@" </dev/null >>\(node.logFile) 2>&1 &
@@ -86,7 +87,7 @@ final class InstalledMachine {
             stop:feltd) flock -n "$file.lock" true || { kill "$(cat "$file.pid")"; flock "$file.lock" true; } ;;
             is-active:docker) echo active; echo active ;;
             is-active:*) ! flock -n "$file.lock" true ;;
-            is-enabled:*) echo disabled; exit 1 ;;
+            is-enabled:*) [ -e "$file.enabled" ] && echo enabled || { echo disabled; exit 1; } ;;
             cat:feltd | enable:feltd | show:feltd | daemon-reload:*) ;;
             *) echo "the lab's systemctl cannot: $*" >&2; exit 1 ;;
             esac

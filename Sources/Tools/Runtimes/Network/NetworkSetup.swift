@@ -69,9 +69,13 @@ package struct NetworkSetup {
     /// Has systemd repeat this command at each boot, and when the lease changes.
     package func enableUnit() {
         guard let unit = disabledUnit else { return }
-        let complaints = systemctl("enable", "--quiet", "--now", "--no-block", unit)
-        complaints.forEach(Console.note)
-        if complaints.isEmpty { Console.note("enabled \(unit), which updates the network whenever the subnet changes") }
+        systemctl("enable", "--quiet", "--now", "--no-block", unit).forEach(Console.note)
+        guard systemctl("is-enabled", unit).first == "enabled" else {
+            return Console.note(
+                "cannot enable \(unit), so the network would not follow the subnet; run: systemctl enable --now \(unit)"
+            )
+        }
+        Console.note("enabled \(unit), which updates the network whenever the subnet changes")
     }
 
     private func readLease() throws -> LeaseVariables { try LeaseVariables.read(subnetFile ?? daemon.subnetFile) }

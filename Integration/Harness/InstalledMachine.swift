@@ -62,7 +62,7 @@ final class InstalledMachine {
             """)
     }
 
-    /// A unit runs while its lock is held.
+    /// A unit runs while its lock is held. Alerts do not wait their two minutes.
     private func systemctl() throws -> String {
         let service = try SystemdUnit("feltd.service")
         let variables = service["Environment"].joined(separator: " ")
@@ -79,9 +79,12 @@ final class InstalledMachine {
                 setsid flock --no-fork "$file.lock" "$@" </dev/null >>\(node.logFile) 2>&1 &
                 echo $! >"$file.pid"
             }
+            alert() { set -a; . /etc/felt/alert.env; }
             case $verb:$unit in
             start:feltd) launch env \(variables) $(cat /etc/default/feltd) \(feltd); systemctl start felt-dns ;;
             start:felt-dns) launch sh -c 'until leasectl names serve; do sleep 2; done' ;;
+            start:felt-alert-test) alert; leasectl alert --test ;;
+            start:felt-alert) alert; launch leasectl alert --after 5s ;;
             start:felt-names@*) launch leasectl names watch "${unit#*@}" ;;
             start:felt-network@*) FELT_UNATTENDED=1 leasectl network "${unit#*@}" ;;
             stop:feltd) flock -n "$file.lock" true || { kill "$(cat "$file.pid")"; flock "$file.lock" true; } ;;

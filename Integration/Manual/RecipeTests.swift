@@ -269,7 +269,7 @@ extension Integration {
 
 extension InstalledMachine {
     /// Makes an image from busybox, some of the test machine's programs with their libraries, and executable files.
-    fileprivate func importImage(
+    func importImage(
         _ name: String, with programs: [String] = [], libraries: [String] = [], files: [String: String] = [:],
         running command: String
     ) throws {

@@ -3,36 +3,43 @@ import Testing
 
 extension Integration {
     @Suite(.serialized, .needs(.runtimes)) struct WalkThroughTests {
-        @Test func `the walk-through connects three machines of one LAN, also after their disks have died`()
+        @Test func `the walk-through connects four machines of one LAN, also after their disks have died`()
             async throws
         {
-            try await WalkThrough(Lab(nodes: 3)).run()
+            try await WalkThrough(Lab(nodes: 4)).run()
         }
     }
 }
 
 @Suite(.serialized, .timeLimit(.minutes(30)), LabScope(), .needs(.wireGuard, .runtimes))
 struct WireGuardWalkThroughTests {
-    @Test func `the walk-through connects two shops behind NAT, also after their disks have died`() async throws {
-        let lab = try Lab(nodes: 3)
+    @Test func `the walk-through connects an office and two shops behind NAT, also after their disks have died`()
+        async throws
+    {
+        let lab = try Lab(nodes: 4)
         try lab.putBehindNAT(lab.nodes[1], .filtering)
-        try lab.putBehindNAT(lab.nodes[2], .symmetric)
+        try lab.putBehindNAT(lab.nodes[2], .filtering)
+        try lab.putBehindNAT(lab.nodes[3], .symmetric)
         try await WalkThrough(lab).run()
     }
 }
 
-/// Pastes the commands of Documentation/guide/walk-through.md into three machines, and judges by TCP connections
+/// Pastes the commands of Documentation/guide/walk-through.md into a VPS, hq and two shops, and judges by TCP connections
 /// between their containers.
 final class WalkThrough {
     /// The page's runnable blocks, by label.
     enum Step: String, CaseIterable {
         case found = "chain found"
+        case admin = "chain admin"
         case join = "chain join"
         case network = "chain network"
         case database = "chain database"
         case query = "chain query"
+        case site = "chain site"
+        case proxy = "chain proxy"
         case rules = "chain rules"
         case connections = "chain connections"
+        case alert = "chain alert"
         case backup = "chain backup"
         case replace = "chain replace"
         case restore = "chain restore"
@@ -51,27 +58,37 @@ final class WalkThrough {
     }
 
     private let lab: Lab
+    private let visitor: NetworkNamespace
     private static let timeout = Duration.seconds(180)
     private var image: String { "\(lab.folder)/postgres.tar" }
     /// The latest join command that a step has printed.
     private var joinCommand = ""
 
-    init(_ lab: Lab) { self.lab = lab }
+    init(_ lab: Lab) throws {
+        self.lab = lab
+        visitor = try lab.addHost("visitor")
+    }
 
     func run() async throws {
         try makeImage()
-        var hq = try await install("hq", on: lab.nodes[0])
-        let shop1 = try await install("shop1", on: lab.nodes[1])
-        var shop2 = try await install("shop2", on: lab.nodes[2])
-        try paste([.found, .network, .database], on: hq)
+        let vps = try await installVPS(on: lab.nodes[0])
+        var hq = try await install("hq", on: lab.nodes[1])
+        let shop1 = try await install("shop1", on: lab.nodes[2])
+        var shop2 = try await install("shop2", on: lab.nodes[3])
+        try paste([.found, .network], on: vps)
+        try paste([.admin, .network, .database, .site], on: hq)
+        try paste([.proxy], on: vps)
         for shop in [shop1, shop2] { try paste([.join, .network], on: shop) }
         var db = try await witness("db", on: hq)
         let till1 = try await startTill(on: shop1)
         var till2 = try await startTill(on: shop2)
-        try await waitReaching([(till1, db), (till1, till2), (till2, till1)])
+        let proxy = try await witness("caddy", on: vps)
+        try await waitReaching([(till1, db), (till1, till2), (till2, till1), (proxy, db)])
 
         try paste([.rules], on: hq)
         try await expectRules(db: db, shops: [(shop1, till1), (shop2, till2)])
+        try await waitForWebsite(at: vps)
+        #expect(try !proxy.reaches(db))
         let seen = try paste([.connections], on: hq)
         #expect(seen.contains(/db\.hq +tcp\/5432 +open/))
         #expect(seen.contains(/till\.shop2 +db\.hq +tcp\/7000 +denied/))
@@ -85,12 +102,15 @@ final class WalkThrough {
         for link in links {
             try hq.paste("mkdir -p $(dirname \(link)); ln -s /lib/systemd/system/$(basename \(link)) \(link)")
         }
+        try startInbox(on: hq)
+        try paste([.alert], on: hq)
+        try await waitForMessage("Felt: test from hq", on: hq)
         try paste([.backup], on: hq)
-        try await waitUntil("feltd is back", hq.node.leasectl.status().peers.alive) { $0 == 2 }
+        try await waitUntil("feltd is back", hq.node.leasectl.status().peers.alive) { $0 == 3 }
 
         let formerTill = till2.address
         try shop2.loseDisk()
-        try await waitUntil("shop2 is down", hq.node.leasectl.status().peers) { $0.alive + $0.suspect == 1 }
+        try await waitForMessage("Felt: shop2 is", on: hq)
         try paste([.replace], on: hq)
         try hq.paste("leasectl access apply access.felt | grep already")
         #expect(joinCommand.contains("--name shop2"))
@@ -105,11 +125,13 @@ final class WalkThrough {
         let formerAddress = db.address
         try hq.loseDisk()
         hq = try await install("hq", on: hq.node)
-        try paste([.restore, .network, .database], on: hq)
+        try paste([.restore, .network, .database, .site], on: hq)
         db = try await witness("db", on: hq)
         #expect(db.address == formerAddress)
         for link in links { try hq.paste("test -L \(link)") }
         try await expectRules(db: db, shops: [(shop1, till1), (shop2, till2)])
+        try await waitForWebsite(at: vps)
+        try hq.paste("grep -q FELT_ALERT_RUN /etc/felt/alert.env")
         // hq is still the admin.
         try hq.paste("leasectl allow shops shops")
         try await waitReaching([(till1, till2)])
@@ -128,6 +150,31 @@ final class WalkThrough {
         }
     }
 
+    private func waitForWebsite(at vps: InstalledMachine) async throws {
+        let request = ["curl", "-sS", "-m", "10", "--noproxy", "*", "http://\(vps.node.address)/os-release"]
+        try await waitUntil("a visitor gets hq's page", within: Self.timeout) {
+            let answer = try Command.run(visitor.inside(request))
+            return answer.output.contains("ID=") ? nil : answer.report
+        }
+    }
+
+    /// Stands in for ntfy, and keeps the requests in the file `inbox`.
+    private func startInbox(on machine: InstalledMachine) throws {
+        try machine.paste(
+            """
+            printf 'HTTP/1.0 204 No Content\\r\\n\\r\\n' >answer
+            setsid socat TCP-LISTEN:8080,bind=127.0.0.1,fork 'SYSTEM:cat answer; cat >>inbox' </dev/null >/dev/null 2>&1 &
+            until socat -u /dev/null TCP:127.0.0.1:8080; do kill -0 $!; sleep 0.1; done
+            """)
+    }
+
+    private func waitForMessage(_ text: String, on machine: InstalledMachine) async throws {
+        try await waitUntil("the message arrives", within: Self.timeout) {
+            let inbox = try machine.paste("cat inbox").output
+            return inbox.contains(text) ? nil : inbox
+        }
+    }
+
     private func waitReaching(_ pairs: [(Witness, Witness)]) async throws {
         for (caller, target) in pairs {
             try await waitUntil("\(caller.address) reaches \(target.address)", within: Self.timeout) {
@@ -140,9 +187,10 @@ final class WalkThrough {
     @discardableResult private func paste(_ steps: [Step], on machine: InstalledMachine) throws -> String {
         var output = ""
         for block in try steps.flatMap({ try DocumentationBlock.labelled($0.rawValue) }) {
-            let text = block.text.replacing("echo felt2-Ap… | feltd up --join -", with: joinCommand)
+            let text = block.text.replacing(/echo felt\d-A.… \| feltd up --join -/, with: joinCommand)
+                .replacing("https://ntfy.sh", with: "http://127.0.0.1:8080")
             output = try machine.paste(text).output
-            if let printed = output.split(separator: "\n").last(where: { $0.contains("echo felt2-") }) {
+            if let printed = output.split(separator: "\n").last(where: { $0.contains(/echo felt\d-/) }) {
                 joinCommand = String(printed.replacing("sudo ", with: ""))
             }
         }
@@ -162,10 +210,20 @@ final class WalkThrough {
 
     private func install(_ name: String, on node: Node) async throws -> InstalledMachine {
         let machine = try await InstalledMachine(name, on: node, home: lab.folder)
-        try machine.docker.mustRun([
-            "import", "--change", "CMD busybox httpd -f -p 5432 -h /usr/lib", image, "postgres",
-        ])
+        for (name, port) in [("postgres", 5_432)] + (name == "hq" ? [("nginx", 80)] : []) {
+            try machine.docker.mustRun([
+                "import", "--change", "CMD busybox httpd -f -p \(port) -h /usr/lib", image, name,
+            ])
+        }
         return machine
+    }
+
+    /// Its `caddy` passes port 80 on to the target of --to. `RecipeTests` run the real one.
+    private func installVPS(on node: Node) async throws -> InstalledMachine {
+        let vps = try await InstalledMachine("vps", on: node, home: lab.folder)
+        let caddy = "#!/bin/sh\nexec socat TCP-LISTEN:80,fork TCP:$5\n"
+        try vps.importImage("caddy", with: ["socat"], files: ["bin/caddy": caddy], running: "caddy")
+        return vps
     }
 
     private func startTill(on shop: InstalledMachine) async throws -> Witness {

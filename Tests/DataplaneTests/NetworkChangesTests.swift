@@ -35,7 +35,9 @@ import Testing
                 }
                 return kinds
             }
-            _ = try run("ip link add first mtu 1400 master cni0 type veth peer name inner1", until: "mark1")
+            _ = try run(
+                "ip link add first mtu 1400 master cni0 type veth peer name inner1 && ip link set cni0 txqueuelen 5",
+                until: "mark1")
             return try run(commands, until: "mark2")
         }
     }
@@ -43,6 +45,7 @@ import Testing
     @Test(arguments: [
         "ip link add next mtu 1400 type veth peer name inner2 && ip link set next master cni0 up",
         "sysctl -qw net.ipv6.conf.first.disable_ipv6=0 && ip link set first up && ip address add fe80::1/64 dev first nodad",
+        "ip link set first up && ip link set cni0 txqueuelen 7",
         "ip link add next mtu 1400 master cni0 type veth peer name inner2 && ip link delete next",
     ])
     func `further containers change nothing in the machine's network`(commands: String) throws {
@@ -51,6 +54,7 @@ import Testing
 
     @Test(arguments: [
         "ip link set uplink up", "ip link set bare mtu 1300", "ip link delete uplink", "ip link add other type bridge",
+        "ip link set cni0 up",
         "ip address add 198.51.100.1/24 dev inner1", "ip link set inner1 master empty",
         "ip link set inner1 up && ip route add default dev inner1",
     ])

@@ -26,7 +26,7 @@ final class KernelWatch: Sendable {
     private let isReconcileQueued = Flag()
     private let isFullReconcileQueued = Flag()
     private let isSelectionQueued = Flag()
-    private let isSearchQueued = Flag()
+    private let isContainerSearchQueued = Flag()
     private let isComparisonQueued = Flag()
     private let isLinkQueued = Flag()
 
@@ -70,13 +70,17 @@ final class KernelWatch: Sendable {
                 }
                 var changes = try? NetworkChanges()
                 while let notifications = try monitor.next() {
-                    if changes == nil || notifications.contains(.overrun) { changes = try? NetworkChanges() }
+                    // Without `changes`, every notification counts. Reading it during a flood would lose further ones.
+                    if notifications.contains(.overrun) { changes = nil }
                     let interest = state.withLock { $0.interest }
                     if collectLinkChanges(notifications, interest) { Self.once(isLinkQueued, linkChanged) }
                     for notification in notifications where interest?.isOwn(notification) != true {
                         guard let kind = changes == nil ? .network : changes?.classify(notification) else { continue }
-                        Self.once(kind == .network ? isSelectionQueued : isSearchQueued) { await networkChanged(kind) }
+                        Self.once(kind == .network ? isSelectionQueued : isContainerSearchQueued) {
+                            await networkChanged(kind)
+                        }
                     }
+                    if changes == nil, !notifications.contains(.overrun) { changes = try? NetworkChanges() }
                     let concerning = notifications.filter { interest?.concerns($0) ?? true }
                     guard !concerning.isEmpty else { continue }
                     if concerning.allSatisfy(Self.isAboutEntry), collect(concerning) {

@@ -18,6 +18,8 @@ package struct NetworkChanges {
     private var configured: Set<Int32>
     /// The containers' links that notifications have shown, with their bridges.
     private var containers: [Int32: Int32?] = [:]
+    /// The last notification about each bridge. The kernel repeats it for each new port.
+    private var bridges: [Int32: Link] = [:]
 
     package init(configured: Set<Int32>) { self.configured = configured }
 
@@ -29,24 +31,26 @@ package struct NetworkChanges {
         self.init(configured: Set(addressed + routed))
     }
 
-    /// - Returns: nil for a notification about anything else.
+    /// - Returns: nil if the notification changes neither, as a container's link-local address does.
     package mutating func classify(_ notification: NetlinkNotification) -> Kind? {
         switch notification {
         case .overrun: return .network
         case .link(let link): return classify(link)
         case .removed(.link(let link)):
             containers[link.index] = nil
+            bridges[link.index] = nil
             return configured.remove(link.index) == nil && link.kind == "veth" ? .container : .network
         case .address(let entry), .removed(.address(let entry)):
             guard entry.address.v6?.isLinkLocal == true else { return configure(entry.interfaceIndex) }
-            return containers[entry.interfaceIndex] == nil ? .network : nil
+            return containers.keys.contains(entry.interfaceIndex) ? nil : .network
         case .route(let route), .removed(.route(let route)):
             return Self.leadsOutward(route) ? configure(route.interfaceIndex) : nil
         default: return nil
         }
     }
 
-    private mutating func classify(_ link: Link) -> Kind {
+    private mutating func classify(_ link: Link) -> Kind? {
+        if link.kind == "bridge", bridges.updateValue(link, forKey: link.index) == link { return nil }
         guard link.kind == "veth", !configured.contains(link.index) else { return .network }
         let isFirstPort = link.master != nil && !containers.values.contains(link.master)
         containers.updateValue(link.master, forKey: link.index)

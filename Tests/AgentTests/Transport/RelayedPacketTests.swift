@@ -4,6 +4,7 @@ import Keys
 import LeaseLedger
 import Logging
 import NetworkTestSupport
+import Node
 import TestNeeds
 import Testing
 
@@ -94,6 +95,19 @@ import Testing
                 }
             }
             #expect(relay.relay.counters["packetsRelayed"] == 181)
+        }
+    }
+
+    @Test func `a stream that a relay cannot route leaves gossip's socket too`() throws {
+        try inPrivateNamespace {
+            try shell("ip link set lo up")
+            let key = ClusterKey()
+            let (sender, relay) = (try Machine(1, at: "127.0.0.1", key: key), try Machine(2, at: "127.0.0.1", key: key))
+            let frame = sender.transport.sealer.seal([UInt8](repeating: 7, count: 40), isFrame: true)
+            relay.relay.receive(ReceivedDatagram(bytes: frame, source: sender.endpoint))
+            #expect(relay.relay.counters["framesDropped"] == 1)
+            let sockets = try shell("ss -Huan sport = \(relay.endpoint.port)").split(separator: "\n")
+            #expect(sockets.count == 2)
         }
     }
 

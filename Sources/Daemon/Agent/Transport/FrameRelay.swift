@@ -64,10 +64,12 @@ final class FrameRelay: Sendable {
     /// - Returns: the port to which WireGuard sends the packets that travel in frames. Nil if no socket can be opened.
     func openLoopback() -> UInt16? { loopback()?.localEndpoint.port }
 
-    /// Handles a sealed frame that has arrived at gossip's socket, as the first one does.
+    /// Handles a sealed frame that has arrived at gossip's socket, because the frames' socket is not open yet.
     func receive(_ datagram: ReceivedDatagram) {
         var batch = Batch(sealer: transport.sealer, now: clock.now)
-        datagram.bytes.withUnsafeBytes { handleFrame($0, from: datagram.source, &batch) }
+        let isAuthentic = datagram.bytes.withUnsafeBytes { handleFrame($0, from: datagram.source, &batch) }
+        // Also if the frame was dropped, so that a stream without a route leaves gossip's socket too.
+        if isAuthentic { _ = frameSocket() }
         finish(&batch)
     }
 
@@ -91,10 +93,12 @@ final class FrameRelay: Sendable {
 
     // MARK: Packets
 
-    private func handleFrame(_ sealed: UnsafeRawBufferPointer, from source: Endpoint, _ batch: inout Batch) {
+    /// - Returns: whether the frame has opened.
+    @discardableResult
+    private func handleFrame(_ sealed: UnsafeRawBufferPointer, from source: Endpoint, _ batch: inout Batch) -> Bool {
         guard DatagramSealer.isFrame(sealed),
             let opened = transport.open(sealed, from: source, with: batch.sealer, at: batch.now)
-        else { return }
+        else { return false }
         opened.withUnsafeBytes { frame in
             let action = state.withLock { [now = batch.now] state in
                 let action = state.router.route(frame: frame.bytes, from: source, at: now)
@@ -108,9 +112,10 @@ final class FrameRelay: Sendable {
             case .deliver(let address):
                 let packet = UnsafeRawBufferPointer(rebasing: frame[FrameHeader.length...])
                 batch.outbox.add(packet, for: .device(from: address))
-            default: countDrop()
+            case .drop, .sendFrame, .sendPacket: countDrop()
             }
         }
+        return true
     }
 
     private func handlePacket(_ packet: Inbox.Datagram, _ batch: inout Batch) {
@@ -134,7 +139,7 @@ final class FrameRelay: Sendable {
             batch.sealed.withUnsafeBytes { batch.outbox.add($0, for: .peer(endpoint)) }
         // Alone, because the peer's firewall rewrites the port of each such packet. Only a few pass here.
         case .sendPacket(let endpoint): transport.send(Segments(packet.bytes), to: endpoint, through: transport.socket)
-        default: countDrop()
+        case .drop, .forward, .deliver: countDrop()
         }
     }
 
@@ -146,10 +151,8 @@ final class FrameRelay: Sendable {
             return state.devicePort
         }
         batch.outbox.drain { segments, destination in
-            // Opened here, so that only a member's frame starts a thread.
-            let socket = frameSocket() ?? transport.socket
             switch destination {
-            case .peer(let endpoint): transport.send(segments, to: endpoint, through: socket)
+            case .peer(let endpoint): transport.send(segments, to: endpoint, through: frameSocket() ?? transport.socket)
             case .device(let address):
                 guard let devicePort else { return }
                 loopback()?.send(segments, to: Endpoint(address: Self.localhost, port: devicePort), from: .v4(address))

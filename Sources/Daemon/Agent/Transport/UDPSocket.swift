@@ -166,7 +166,7 @@ package final class UDPSocket: Sendable {
         }
     }
 
-    /// Receives gossip on the calling thread until `stop`. Sleeps while there are none.
+    /// Receives gossip on the calling thread until `stop`. Sleeps while no datagram is waiting.
     /// - Parameters:
     ///   - wakeup: an eventfd that also ends the sleep, or -1.
     ///   - beforeSleep: called before each sleep. Returns the longest time to sleep in milliseconds, -1 for no limit.

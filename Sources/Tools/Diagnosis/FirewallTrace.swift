@@ -56,6 +56,7 @@ struct FirewallTrace {
         try Self.tracing(subjects.map(\.condition)) { signals, monitor in
             let before = LegacyCounters.read()
             var (drops, legacy): ([FirewallDrop], [FirewallDrop]) = ([], [])
+            var readBytes = 0
             let deadline = ContinuousClock.now + limit
             while .now < deadline, !signals.isPending, !isExplained(by: drops + legacy) {
                 // A packet may be lost.
@@ -63,7 +64,12 @@ struct FirewallTrace {
                 guard !monitor.wait(until: min(deadline, .now + .milliseconds(250))) else {
                     throw DoctorFailure("nft monitor ended: \(monitor.errorText)")
                 }
-                drops = self.drops(in: monitor.text)
+                // Many machines make a long trace, so it is parsed again only if its new lines may show a drop.
+                let text = monitor.text
+                if text.withCString({ strstr($0 + min(readBytes, text.utf8.count), "drop") != nil }) {
+                    drops = self.drops(in: text)
+                }
+                readBytes = text.utf8.count - text.utf8.reversed().prefix { $0 != UInt8(ascii: "\n") }.count
                 if !before.isEmpty { legacy = LegacyCounters.risen(since: before, of: subjects, on: underlay) }
             }
             return Self.located(drops + legacy)

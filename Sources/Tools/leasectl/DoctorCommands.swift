@@ -393,7 +393,10 @@ enum Redaction {
     }
 
     private static func isSecret(_ word: Substring) -> Bool {
-        if ["felt1-", "felt2-", "felt-recovery-"].contains(where: { word.contains($0) }) { return true }
+        // Searching text is slow, so the two cheap tests come first.
+        let mayBeToken = word.utf8.contains(UInt8(ascii: "-"))
+        guard mayBeToken || word.utf8.count >= min(shortestBase64, shortestHexadecimal) else { return false }
+        if mayBeToken, ["felt1-", "felt2-", "felt-recovery-"].contains(where: { word.contains($0) }) { return true }
         // A path is long and has slashes too, but no part of it is as long as a key.
         let parts = word.split(separator: "/")
         if word.hasPrefix("/"), parts.allSatisfy({ $0.utf8.count < shortestBase64 }) { return false }

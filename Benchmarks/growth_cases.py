@@ -192,7 +192,9 @@ def foreign_set(lab: Lab, ranges: int) -> Rows:
     def tables() -> set[str]:
         # The pause keeps the polling from taking a core.
         time.sleep(0.01)
-        return {line for line in run(*enter(lab.space), "nft", "list", "tables").splitlines() if "felt" in line}
+        # `list tables` would fetch the set's elements.
+        lines = run(*enter(lab.space), "nft", "--terse", "list", "ruleset").splitlines()
+        return {line.removesuffix(" {") for line in lines if line.startswith("table ") and "felt" in line}
 
     own = tables()
 

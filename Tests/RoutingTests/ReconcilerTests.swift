@@ -275,10 +275,11 @@ import Testing
         bench.situation.awaitsContainers = true
         for _ in 0..<3 { bench.give(.containersChanged) }
         #expect(searches(&bench) == 1)
-        bench.give(.containersSearched)
+        bench.give(.containersSearched(hasFound: false))
         #expect(searches(&bench) == 1)
+        bench.give(.containersChanged)
+        bench.give(.containersSearched(hasFound: true))
         bench.situation.awaitsContainers = false
-        bench.give(.containersSearched)
         bench.give(.containersChanged)
         #expect(bench.effects.isEmpty)
     }

@@ -671,7 +671,7 @@ package struct Node: Sendable {
                 .keepRules(plan, members: routing.reconciler.report == nil ? routing.goal?.input.ingress : nil))
         case .searchContainers:
             guard let subnet = gossip.ledger?.heldClaim?.subnet else {
-                return feedRouting(.kernel(.containersSearched))
+                return feedRouting(.kernel(.containersSearched(hasFound: false)))
             }
             effects.append(.searchContainers(in: subnet, besidesDevice: setup.overlayDevice(in: gossip.settings)))
         case .publishLease(let subnet, let mtu):
@@ -696,7 +696,7 @@ package struct Node: Sendable {
     /// Once something is attached to the node's own subnet, the claim is USED for as long as it stands. That is written
     /// to the disk before it is published, and neither a restart nor a container's end undoes it.
     private mutating func containersSearched(in subnet: IPv4Block, found: String?) {
-        feedRouting(.kernel(.containersSearched))
+        feedRouting(.kernel(.containersSearched(hasFound: found != nil)))
         guard let found, gossip.ledger?.heldClaim?.subnet == subnet else { return }
         report { $0.messages(aboutAttached: found, to: subnet) }
         feedGossip(.ledger(.endpointAttached))

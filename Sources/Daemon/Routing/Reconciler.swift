@@ -57,7 +57,7 @@ package struct Reconciler: Sendable {
         /// Another program has changed the firewall.
         case rulesChanged
         case rulesKept(FirewallReport)
-        case containersSearched
+        case containersSearched(hasFound: Bool)
         /// Periodic check for changes without a notification. `includingRules`: the firewall's rules may have changed
         /// that way, too.
         case audit(includingRules: Bool)
@@ -176,7 +176,7 @@ package struct Reconciler: Sendable {
             rules.noteChange()
             keepRules(situation, now)
         case .rulesKept(let report): rulesKept(report, situation, now)
-        case .containersSearched: if search.finish() { searchContainers(situation) }
+        case .containersSearched(let hasFound): if search.finish(), !hasFound { searchContainers(situation) }
         case .audit(let includingRules):
             routes.readAllRoutesNext()
             reconcile(situation, now)

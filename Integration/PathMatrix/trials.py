@@ -505,21 +505,23 @@ def strained_relay(world: World) -> None:
     def transfers() -> str:
         return "" if one.sends_to(other) and other.sends_to(one) else "a megabyte does not pass the relay"
 
-    def queue(*words: str) -> None:
-        run(*relay.prefix, "tc", "qdisc", *words)
+    def queue(line: str) -> None:
+        run(*relay.prefix, "tc", "qdisc", *line.split())
 
     # The kernel refuses a batch of datagrams that it would have to fragment.
     relay.ip(f"route replace default via {relay.network}.1 mtu 1280")
     wait_for(transfers, 20)
     relay.ip(f"route replace default via {relay.network}.1")
-    queue("add", "dev", "eth0", "root", "netem", "loss", "2%")
+    queue("add dev eth0 root netem loss 2%")
     wait_for(transfers, 20)
-    queue("replace", "dev", "eth0", "root", "netem", "rate", "1mbit", "limit", "10000")
+    # Like a card, and unlike netem, tbf charges the packets that wait to their sockets.
+    queue("replace dev eth0 root handle 1: tbf rate 1mbit burst 1600 limit 10mb")
+    queue("replace dev eth0 parent 1:1 pfifo_fast")
     with one.container.inside(lambda: socket.socket(type=socket.SOCK_DGRAM)) as mouth:
         for _ in range(200):
             for _ in range(30):
                 mouth.sendto(bytes(1300), (other.container_address, 9))
             time.sleep(0.05)
     assert ask(relay.socket, "status")["gossip"]["sendsWithoutRoom"] > 0, "the flood has not filled the card"
-    queue("delete", "dev", "eth0", "root")
+    queue("delete dev eth0 root")
     assert "unreachable" not in log.read_text()[start:], "the relay has missed a machine"

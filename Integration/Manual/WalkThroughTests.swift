@@ -110,7 +110,7 @@ final class WalkThrough {
 
         let formerTill = till2.address
         try shop2.loseDisk()
-        try await waitForMessage("Felt: shop2 is", on: hq)
+        try await waitForMessage("Felt: shop2 does not answer", on: hq)
         try paste([.replace], on: hq)
         try hq.paste("leasectl access apply access.felt | grep already")
         #expect(joinCommand.contains("--name shop2"))

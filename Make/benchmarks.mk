@@ -1,7 +1,7 @@
 # The measurements of Documentation/performance.md.
 
 .PHONY: bench-dataplane bench-join bench-release bench-names bench-uplink bench-gossip bench-gossip-scale idle-writes
-.PHONY: bench-relay bench-rivals
+.PHONY: bench-relay bench-rivals bench-growth
 
 # Runs in its own network namespaces for about twenty minutes. Prints the results and writes them as JSON.
 BENCH_PACKAGES = gcc libc6-dev iptables wireguard-tools systemd dnsmasq-base
@@ -44,6 +44,11 @@ bench-relay: build $(RIVALS) $(lastword $(FORMER_FOLDERS))/feltd ## what a relay
 bench-rivals: build $(RIVALS) ## compares with Nebula, wireguard-go and Swarm
 	@$(call APT_INSTALL,gcc libc6-dev ethtool wireguard-tools docker.io busybox-static)
 	Benchmarks/rivals.py --feltd $(RELEASE)/feltd --json .build/bench-rivals.json
+
+# Uses Debian's python3, because that finds Debian's cryptography. Takes about four minutes.
+bench-growth: build ## each command, at a usual size and at ten times that
+	@$(call APT_INSTALL,python3-cryptography)
+	/usr/bin/python3 Benchmarks/growth.py --programs $(RELEASE)
 
 # Measures what containers' names cost and how fast they spread, on 30 machines.
 bench-names: build ## what names cost, and how fast they spread

@@ -53,7 +53,7 @@ test-all: may-create-namespaces test-deps build build-tests ## the unit and inte
 
 # Builds only what it shows. `make test` reuses most of it.
 demo: may-create-namespaces deps ## three machines in network namespaces
-	@echo "Building feltd and leasectl. On two cores this takes three to six minutes."
+	@echo "Building feltd and leasectl. This takes some minutes."
 	@FELT_BUILD=demo $(SWIFT_DEBUG)
 	Integration/demo.py .build/debug
 

@@ -53,12 +53,12 @@ extension Integration {
             #include <sys/socket.h>
             #include <unistd.h>
 
-            ssize_t recvmsg(int socket, struct msghdr *message, int flags) {
+            int recvmmsg(int socket, struct mmsghdr *messages, unsigned count, int flags, struct timespec *limit) {
                 while (access(getenv("HANG"), F_OK) == 0) {
                     close(creat(getenv("HANGS"), 0600));
                     usleep(10000);
                 }
-                return ((typeof(recvmsg) *)dlsym(RTLD_NEXT, "recvmsg"))(socket, message, flags);
+                return ((typeof(recvmmsg) *)dlsym(RTLD_NEXT, "recvmmsg"))(socket, messages, count, flags, limit);
             }
             """
 

@@ -82,7 +82,8 @@ class Host(Space):
     def configure(self) -> None:
         self.ip(
             "link set lo up",
-            "link set eth0 up",
+            # A veth would pass a relay's batch on whole, and a narrow link would drop it as one large packet.
+            "link set eth0 up gso_max_segs 1",
             "addr flush dev eth0 scope global",
             f"addr add {self.address}/24 dev eth0",
             f"route add default via {self.network}.1",

@@ -231,6 +231,16 @@ import Testing
         #expect(try cluster.roster().hasRemoved(cluster.id(1)))
     }
 
+    @Test func `the summary of removed rules names who loses traffic, and to whom`() throws {
+        let more =
+            "allow shop1 db.hq any\nallow shop2 mail.hq tcp/25\nallow hq till.shop1 udp/9\nallow shop1 shop2 icmp\n"
+        try cluster.apply(file + more, force: true)
+        let result = try cluster.apply(file, force: true)
+        #expect(
+            result.briefEffects?.first
+                == "hq, shop1, shop2 lose traffic to db.hq, mail.hq, shop2, till.shop1, web.shop2")
+    }
+
     @Test func `many losses are summed up in one line`() throws {
         try cluster.allow("all all")
         let result = try cluster.apply(file, force: true)

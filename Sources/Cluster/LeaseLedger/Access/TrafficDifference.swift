@@ -84,7 +84,7 @@ struct TrafficDifference {
             return
         }
         var (hadTraffic, hasTraffic) = (Set<Int>(), Set<Int>())
-        var (losers, lostServices) = ([String](), Set<String>())
+        var (losers, lostReceivers) = ([String](), Set<String>())
         for (place, sender) in kinds.enumerated() {
             var (gained, lost) = ([String: [String]](), [String: [String]]())
             for (other, receiver) in kinds.enumerated() where sender.hosts.count > 1 || sender.hosts != receiver.hosts {
@@ -95,6 +95,7 @@ struct TrafficDifference {
                 guard before != after else { continue }
                 if let services = after.traffic(beyond: before) { gained[services, default: []] += receiver.names }
                 guard let services = before.traffic(beyond: after) else { continue }
+                lostReceivers.formUnion(receiver.names)
                 lost[services, default: []] += receiver.names { container in
                     before.traffic(beyond: new.rules(from: sender.after, to: container)) != services
                 }
@@ -102,11 +103,10 @@ struct TrafficDifference {
             gains += Self.lines(sender.names, "gain", gained)
             losses += Self.lines(sender.names, "lose", lost)
             if !lost.isEmpty { losers += sender.names }
-            lostServices.formUnion(lost.keys)
         }
         if losses.count > Self.fewLosses {
             let closes = old.contains(.everything) && !new.contains(.everything)
-            let what = closes ? "all traffic that no rule allows" : "some traffic: \(Self.list(lostServices.sorted()))"
+            let what = closes ? "all traffic that no rule allows" : "traffic to \(Self.list(lostReceivers.sorted()))"
             lossSummary = "\(Self.list(losers.sorted())) lose\(losers.count == 1 ? "s" : "") \(what)"
         }
         let members = Set(machines.filter { $0.after != nil }.map(\.name))

@@ -40,6 +40,9 @@ extension Facts {
 struct FirewallCollector {
     /// The maximum number of peers that are asked for a test packet.
     private static let maxTestPeers = 8
+    /// The most peers that get a traced packet at once. Tracing is slow, so further ones take turns, and all have had one
+    /// after two seconds.
+    private static let maxTracedTunnels = 32
 
     /// The facts of all other subjects.
     let known: Facts
@@ -90,10 +93,13 @@ struct FirewallCollector {
             // A node sends gossip to one that does not answer at least every ten seconds.
             let waits = subjects.contains { $0.traffic == .gossip }
             let trace = FirewallTrace(subjects: subjects, underlay: known.underlay?.name ?? "eth0")
+            var targets = blocked.compactMap(\.tunnelAddress)
             let drops = try trace.run(limit: .seconds(waits ? 10 : 3)) {
                 probe?.send()
                 // A firewall here may drop what goes into the tunnel, or what comes out of it.
-                for address in blocked.compactMap(\.tunnelAddress) { TestPacket.send(to: address) }
+                let turn = targets.prefix(Self.maxTracedTunnels)
+                for address in turn { TestPacket.send(to: address) }
+                targets = Array(targets.dropFirst(turn.count) + turn)
                 for subnet in routed.map(\.subnet) { TestPacket.send(to: subnet.base, from: gateway) }
                 guard let target else { return }
                 for peer in senders {

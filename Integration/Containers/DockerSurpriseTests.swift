@@ -96,6 +96,22 @@ extension Integration {
             }
         }
 
+        @Test func `a systemctl that fails without a word is not taken for success, and the printed fix works`()
+            async throws
+        {
+            let lab = try Lab(nodes: 1)
+            let shop = try await InstalledMachine("shop", on: lab.nodes[0], home: lab.folder)
+            let mute = "\(lab.folder)/mute"
+            try makeFolder(mute)
+            let script = "#!/bin/sh\n[ $1 != enable ] || exit 1\nPATH=${PATH#*:} exec systemctl \"$@\"\n"
+            try writeText(script, to: "\(mute)/systemctl", mode: 0o755)
+            try shop.paste("feltd up --backend vxlan")
+            let notes = try shop.paste("PATH=\(mute):$PATH leasectl network docker").errors
+            #expect(!notes.contains("enabled felt-network@docker"))
+            let fix = try #require(notes.firstMatch(of: /cannot enable felt-network@docker.*; run: (.*)/)).1
+            try shop.paste("\(fix); systemctl is-enabled felt-network@docker")
+        }
+
         private func awaitStatus(_ code: Int32, of machine: InstalledMachine, saying words: String = "shop")
             async throws
         {

@@ -238,7 +238,7 @@ import Testing
         let result = try cluster.apply(file, force: true)
         #expect(
             result.briefEffects?.first
-                == "hq, shop1, shop2 lose traffic to db.hq, mail.hq, shop2, till.shop1, web.shop2")
+                == "hq, shop1, shop2 lose some traffic to db.hq, mail.hq, shop2, till.shop1, web.shop2")
     }
 
     @Test func `many losses are summed up in one line`() throws {

@@ -106,7 +106,8 @@ struct TrafficDifference {
         }
         if losses.count > Self.fewLosses {
             let closes = old.contains(.everything) && !new.contains(.everything)
-            let what = closes ? "all traffic that no rule allows" : "traffic to \(Self.list(lostReceivers.sorted()))"
+            let what =
+                closes ? "all traffic that no rule allows" : "some traffic to \(Self.list(lostReceivers.sorted()))"
             lossSummary = "\(Self.list(losers.sorted())) lose\(losers.count == 1 ? "s" : "") \(what)"
         }
         let members = Set(machines.filter { $0.after != nil }.map(\.name))

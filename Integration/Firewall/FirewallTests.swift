@@ -88,7 +88,8 @@ extension Integration {
                 try node.stop()
                 let cleanup = try machines[0].mustRun(["leasectl", "cleanup"], environment: node.options.environment)
                 #expect(cleanup.output.contains("firewall  "), "\(cleanup.report)")
-                let rules = try machines[0].mustRun(["sh", "-c", "iptables-save; nft list ruleset"])
+                // Without counters, whose digits could look like the port.
+                let rules = try machines[0].mustRun(["sh", "-c", "iptables-save | grep ^-; nft -s list ruleset"])
                 #expect(!["10.244.", "flannel.1", "8473"].contains { rules.output.contains($0) }, "\(rules.report)")
             }
         }

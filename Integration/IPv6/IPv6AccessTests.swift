@@ -122,7 +122,7 @@ extension Integration {
 
             try node.stop()
             let left = try run(
-                "leasectl cleanup >/dev/null; ip6tables-save; nft list tables"
+                "leasectl cleanup >/dev/null; ip6tables-save | cut -d[ -f1; nft list tables"
                     + (firewall == .ufw ? "" : "; firewall-cmd --list-all-zones"))
             #expect(!left.contains("felt-10") && !left.contains("ip6 felt") && !left.contains("8473"))
         }

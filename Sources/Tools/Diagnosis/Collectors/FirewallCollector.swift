@@ -40,8 +40,7 @@ extension Facts {
 struct FirewallCollector {
     /// The maximum number of peers that are asked for a test packet.
     private static let maxTestPeers = 8
-    /// The most peers that get a traced packet at once. Tracing is slow, so further ones take turns, and all have had one
-    /// after two seconds.
+    /// The most peers whose traced packet is repeated at once. Tracing is slow, so after the first round they take turns.
     private static let maxTracedTunnels = 32
 
     /// The facts of all other subjects.
@@ -94,12 +93,14 @@ struct FirewallCollector {
             let waits = subjects.contains { $0.traffic == .gossip }
             let trace = FirewallTrace(subjects: subjects, underlay: known.underlay?.name ?? "eth0")
             var targets = blocked.compactMap(\.tunnelAddress)
+            var turnLength = targets.count
             let drops = try trace.run(limit: .seconds(waits ? 10 : 3)) {
                 probe?.send()
                 // A firewall here may drop what goes into the tunnel, or what comes out of it.
-                let turn = targets.prefix(Self.maxTracedTunnels)
+                let turn = targets.prefix(turnLength)
                 for address in turn { TestPacket.send(to: address) }
                 targets = Array(targets.dropFirst(turn.count) + turn)
+                turnLength = Self.maxTracedTunnels
                 for subnet in routed.map(\.subnet) { TestPacket.send(to: subnet.base, from: gateway) }
                 guard let target else { return }
                 for peer in senders {

@@ -231,7 +231,7 @@ import Testing
         #expect(try cluster.roster().hasRemoved(cluster.id(1)))
     }
 
-    @Test func `the summary of removed rules names who loses traffic, and to whom`() throws {
+    @Test func `the summary of removed rules names the senders and the receivers`() throws {
         let more =
             "allow shop1 db.hq any\nallow shop2 mail.hq tcp/25\nallow hq till.shop1 udp/9\nallow shop1 shop2 icmp\n"
         try cluster.apply(file + more, force: true)

@@ -2,7 +2,7 @@
 
 .PHONY: deb-deps rpm-deps release-deps check-libraries machine-deps deb test-deb test-debian-13 sbom rehearsal-deps \
     rehearse-release rehearse-install-line rehearse-arm64 image-deps image test-image test-kubernetes \
-    systems-test licences-test
+    systems-test licences-test test-rolling
 
 DEB_OUTPUT = .build/deb
 
@@ -54,6 +54,13 @@ test-debian-13: deb machine-deps $(FORMER_DEB) ## the README and an upgrade on D
 	FELT_SUITE=trixie Packaging/scripts/test-quadlet.sh $(DEB_OUTPUT)/felt_"$$($(RELEASE)/leasectl --version)"_*.deb
 	Integration/with-wireguard Packaging/scripts/test-readme.sh \
 	    $(DEB_OUTPUT)/felt_"$$($(RELEASE)/leasectl --version)"_*.deb
+
+# Upgrades five clusters from the last release under traffic. The parts on the test kernel come last, because it would
+# discard a Debian root that it makes.
+TEST_ROLLING = Packaging/scripts/test-rolling.sh $(DEB_OUTPUT)/felt_"$$($(RELEASE)/leasectl --version)"_*.deb $(FORMER_DEB)
+test-rolling: deb machine-deps $(FORMER_DEB) ## rolling upgrades from the last release, under traffic
+	for part in vxlan-private managed firewalld; do $(TEST_ROLLING) $$part || exit; done
+	for part in vxlan-public auto-nat; do Integration/with-wireguard $(TEST_ROLLING) $$part || exit; done
 
 .build/former/%.deb: .build/former/%/.build/release/feltd
 	$(MAKE) --directory .build/former/$* deb

@@ -8,7 +8,7 @@
 # only compute. All of them run, even if one fails, and a second run goes on where the first ended.
 DEEP_TIMED = test-deb test-debian-13 newest-nft-test newer-firewalls-test oldest-programs-test applications-test \
     device-programs-test firewall-programs-test test-image test-kubernetes old-docker-test fresh-seeds crash-test \
-    busy-machine outsider
+    busy-machine outsider test-rolling
 DEEP_PATIENT = chaos long-stories arm64-test former-release-test former-paths fleet-paths storm path-matrix \
     former-verdicts alert-week
 DEEP_COMPUTED = sim fuzz check-restore check-mutants cold-demo

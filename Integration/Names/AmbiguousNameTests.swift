@@ -119,14 +119,18 @@ extension Integration {
         @Test func `other machines' names survive a boot without an uplink, and a damaged file is ignored`()
             async throws
         {
-            let lab = try await Lab.cluster(nodes: 2)
+            let lab = try Lab(nodes: 2)
             let (shop, hq) = (lab.nodes[0], lab.nodes[1])
+            try lab.moveBehindRouter(shop)
+            try lab.fabric.ip("addr add 192.168.50.254/24 dev br0")
+            lab.configure { $0.join = [hq.address] }
+            try await [hq, shop].bringUp()
             let db = try hq.publish("db")
             try shop.publish("till")
             let services = try await NamedServices(in: lab)
             let file = "\(shop.stateFolder)/names"
             try await waitUntil("the names are stored") { fileExists(file) ? nil : "the file" }
-            try lab.partition([shop], [hq])
+            try lab.fabric.set("net/ipv4/ip_forward", to: "0")
             try await services.rebootClient()
             // The first answer must not be "no such name": a container would stay dead after it.
             #expect(try services.firstAnswer(for: "db.n2") == [db])
@@ -135,7 +139,23 @@ extension Integration {
 
             try await services.rebootClient { try Command.mustRun(["truncate", "--size=-1", file]) }
             try await services.expect("db.n2", reaches: "unknown")
-            try lab.heal()
+            try lab.fabric.set("net/ipv4/ip_forward", to: "1")
+            try await services.expect("db.n2", reaches: "n2")
+        }
+
+        @Test func `after a power cut in one LAN, the first machine to boot gives no client an old address`()
+            async throws
+        {
+            let services = try await NamedServices(in: Lab.cluster(nodes: 2))
+            let server = services.lab.nodes[1]
+            try server.publish("db")
+            try await services.expect("db.n2", reaches: "n2")
+            try await services.rebootClient(after: SIGTERM) {
+                #expect(fileExists("\(services.client.stateFolder)/names"))
+                try server.stop(SIGKILL)
+            }
+            #expect(try services.firstAnswer(for: "db.n2") == ["unknown"])
+            try await server.bringUp()
             try await services.expect("db.n2", reaches: "n2")
         }
 

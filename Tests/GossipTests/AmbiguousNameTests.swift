@@ -227,17 +227,24 @@ private struct WatchedNames {
         #expect(names["db"] == [1])
     }
 
-    @Test func `a list from before the boot stands in only for a machine that is silent, or sends none`() {
+    @Test func `a list from before the boot stands in only while the uplink is missing, or its machine sends none`() {
         let lists = WatchedNames.contested().directory.snapshot.lists
         let archived = ArchivedLists(lists, beside: [], at: .zero)
-        func due(after seconds: Int, beside held: [SignedDocument] = []) -> [NodeID] {
-            let due = archived.due(beside: held, at: .zero + .seconds(seconds)) { $0 == WatchedNames.id(1) }
+        func due(after seconds: Int, beside held: [SignedDocument] = [], heard: [Int] = [], inLAN: [Int] = [])
+            -> [NodeID]
+        {
+            let due = archived.due(
+                beside: held, at: .zero + .seconds(seconds), heard: Set(heard.map(WatchedNames.id)),
+                sharesLAN: { inLAN.map(WatchedNames.id).contains($0) })
             return due.map(\.stamp.id.author).sorted()
         }
         #expect(due(after: 2) == [])
-        #expect(due(after: 3) == [WatchedNames.id(2)])
-        #expect(due(after: 15) == [1, 2].map(WatchedNames.id))
+        #expect(due(after: 3) == [1, 2].map(WatchedNames.id))
+        #expect(due(after: 3, heard: [1]) == [])
+        #expect(due(after: 3, heard: [1], inLAN: [1]) == [WatchedNames.id(2)])
+        #expect(due(after: 15, heard: [1]) == [WatchedNames.id(1)])
         #expect(due(after: 15, beside: lists) == [])
+        #expect(due(after: 15, inLAN: [1, 2]) == [])
         #expect(archived.awaited(beside: [], at: .zero + .seconds(19)).count == 2)
         #expect(archived.awaited(beside: [], at: .zero + .seconds(20)) == [])
         #expect(ArchivedLists(lists, beside: lists, at: .zero).deadlines == [])

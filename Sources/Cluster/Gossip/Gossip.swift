@@ -112,6 +112,7 @@ package struct Gossip: Sendable {
     package func worksDirectly(_ node: NodeID) -> Bool {
         storage.parts.paths.peers.works(node) && storage.parts.paths.peers.destination(of: node)?.forwarding == nil
     }
+    package func sharesLAN(with node: NodeID) -> Bool { storage.parts.paths.peers.sharesLAN(with: node) }
     package func roundTrip(to node: NodeID) -> RoundTrip { storage.parts.paths.peers.roundTrip(to: node) }
     /// The translated endpoints at which peers see this node, the latest first.
     package var observedEndpoints: [Endpoint] { storage.parts.paths.peers.observedEndpoints }

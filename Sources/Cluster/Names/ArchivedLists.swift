@@ -3,8 +3,9 @@ package import LeaseLedger
 
 /// Decides when the lists from before a boot come into use.
 ///
-/// Their addresses may belong to other containers by now. So they only stand in for machines that do not answer, and a
-/// machine that does gets the time to send its current list.
+/// Their addresses may belong to other containers by now, and surely will if their machine has lost power too. So they
+/// stand in for a silent machine only if a missing uplink explains its silence: it is in another LAN, and no machine
+/// beyond this LAN is heard. A machine that answers gets the time to send its current list.
 package struct ArchivedLists: Sendable {
     /// The relay holds a query for a little longer than this.
     private static let silenceTime = Duration.milliseconds(2_500)
@@ -35,9 +36,16 @@ package struct ArchivedLists: Sendable {
     }
 
     /// The lists to use now.
-    package func due(beside held: [SignedDocument], at now: Instant, isHeard: (NodeID) -> Bool) -> [SignedDocument] {
-        missing(from: held, at: now).filter {
-            start + (isHeard($0.stamp.id.author) ? Self.transferTime : Self.silenceTime) <= now
+    /// - Parameter heard: the machines that have answered since the boot.
+    package func due(beside held: [SignedDocument], at now: Instant, heard: Set<NodeID>, sharesLAN: (NodeID) -> Bool)
+        -> [SignedDocument]
+    {
+        let hasUplink = heard.contains { !sharesLAN($0) }
+        return missing(from: held, at: now).filter { list in
+            let author = list.stamp.id.author
+            guard !sharesLAN(author) else { return false }
+            return heard.contains(author)
+                ? start + Self.transferTime <= now : !hasUplink && start + Self.silenceTime <= now
         }
     }
 

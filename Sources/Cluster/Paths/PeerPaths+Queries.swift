@@ -18,6 +18,14 @@ extension PeerPaths {
         }
     }
 
+    /// Whether the peer was last reached in one of this node's LANs. Sites reuse private addresses, so the address that
+    /// a peer behind NAT publishes does not tell.
+    package func sharesLAN(with node: NodeID) -> Bool {
+        guard let peer = rows[node] else { return false }
+        let published = peer.published.isBehindNAT ? nil : peer.published.endpoints.first
+        return (peer.lastDirect ?? published).map { isOnLAN(.direct($0), to: peer) } ?? false
+    }
+
     /// Whether this node and the peer share a LAN, and one of them is metered.
     package func isNear(_ node: NodeID) -> Bool { rows[node]?.metering == .near }
 

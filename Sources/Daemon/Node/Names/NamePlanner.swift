@@ -116,9 +116,9 @@ struct NamePlanner: Sendable {
             guard hasChanged else { return nil }
         case .tick:
             deadlines.removeAll { $0 <= now }
-            let due = archived.due(beside: gossip.documents(of: .names), at: now) {
-                gossip.isLive($0) && !gossip.isInDoubt($0)
-            }
+            let heard = Set(gossip.members.all.keys.filter { gossip.isLive($0) && !gossip.isInDoubt($0) })
+            let due = archived.due(
+                beside: gossip.documents(of: .names), at: now, heard: heard, sharesLAN: gossip.sharesLAN)
             if !due.isEmpty {
                 additions += 1
                 return .add(due)

@@ -2,8 +2,8 @@ internal import Addressing
 package import LeaseLedger
 
 /// The names in a managed cluster that would lead to one machine while lists show them for another: the machine that is
-/// listed with the name calls itself something else, and another member calls itself so. Nobody can tell which of the
-/// two a client means, so such a name has no answer until the admin decides.
+/// listed with the name calls itself something else, and a member that is listed otherwise calls itself so. Nobody can
+/// tell which of the two a client means, so such a name has no answer until the admin decides.
 package struct DisputedNames: Equatable, Sendable {
     package private(set) var labels: Set<NameLabel> = []
     /// The machines that have given up or taken one of these names.
@@ -26,7 +26,9 @@ package struct DisputedNames: Equatable, Sendable {
         guard !givenUp.isEmpty else { return }
         leasectl = table.adminsCommand
         for record in records where record.role != .departed {
-            guard let label = NameLabel(machine: record.name), let former = givenUp[label] else { continue }
+            guard let label = NameLabel(machine: record.name), let former = givenUp[label],
+                roster.machines[record.nodeID].flatMap({ NameLabel(machine: $0.name) }) != label
+            else { continue }
             labels.insert(label)
             machines.formUnion(former.union([record.nodeID]))
         }

@@ -45,6 +45,14 @@ import Testing
         #expect(try cluster.view().machine("primary") == cluster.id(2))
     }
 
+    @Test func `a machine keeps its listed name when a namesake is renamed while the admin is off`() throws {
+        let namesake = try cluster.join("shop", with: cluster.invite())
+        try #require(try cluster.roster().machines[cluster.id(namesake)]?.name == "shop")
+        cluster.switchOff(0)
+        try cluster.rename(namesake, to: "shop2")
+        #expect(DisputedNames(try #require(try cluster.view(3).gossip.ledger?.table)).labels == [])
+    }
+
     @Test func `a newcomer that hides a group in DNS gets a note`() throws {
         let request = MachineRequest(node: "primary", groups: ["live", "primary"], dryRun: nil)
         try cluster.run { try AccessOperations(view: $0).setGroups(request) }

@@ -47,6 +47,12 @@ import Testing
             ])
     }
 
+    @Test func `in a smaller subnet, a fixed address goes before the container that would take it`() throws {
+        let facts = try facts(container("web", "ip=10.244.7.2"), container("db", "fixed=10.244.7.130"))
+        let plan = NetworkPlan(for: try network("FLANNEL_SUBNET=10.244.9.1/26"), facts)
+        #expect(connections(of: plan) == ["--ip 10.244.9.2 felt db", "felt web"])
+    }
+
     @Test(arguments: [false, true])
     func `a network that stays for a bound container is recorded with its masquerading`(masquerades: Bool) throws {
         let facts = try facts(label: "10.244.7.1/24 mtu 1450 nat \(masquerades)", container("web", isBound: true))

@@ -104,9 +104,13 @@ extension ReplaceableNetwork {
         return NetworkChange(steps: steps, unconnected: others + containers)
     }
 
-    /// Sorts containers by their addresses in the lease's subnet. Containers without an address come last.
+    /// Sorts containers by their addresses in the lease's subnet. Containers without an address come last. In a
+    /// smaller subnet, two containers may want the same address, and then the one whose address is fixed must get it.
     func sorted(_ containers: [AttachedContainer]) -> [AttachedContainer] {
-        containers.sorted { ($0.address(in: lease)?.bits ?? .max) < ($1.address(in: lease)?.bits ?? .max) }
+        func place(of container: AttachedContainer) -> (UInt32, Int) {
+            (container.address(in: lease)?.bits ?? .max, container.isFixed ? 0 : 1)
+        }
+        return containers.sorted { place(of: $0) < place(of: $1) }
     }
 
     /// The command that connects a container, with its aliases and its fixed IPv6 address.

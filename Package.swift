@@ -268,7 +268,7 @@ let package = Package(
             dependencies: [
                 "Agent", "Routing", "Gossip", "Access", "Paths", "LeaseLedger", "LeaseStore", "Dataplane", "Addressing",
                 "ControlAPI", "POSIX", "Simulation", "NetworkTestSupport", "Names", "DataPath", "Formats", "Problems",
-                "Inspection", "StateFiles", "Keys", "Settings", "Node", "feltd", crypto, logging,
+                "Inspection", "Health", "StateFiles", "Keys", "Settings", "Node", "feltd", crypto, logging,
             ]),
         .testTarget(
             name: "DiagnosisTests",

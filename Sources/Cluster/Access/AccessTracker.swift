@@ -109,6 +109,8 @@ package struct AccessTracker: Sendable {
     private var examined: Set<RosterStamp> = []
     /// A version that the admin's restored disk had lost, and that is too large to merge with its own.
     private var unmerged: Edition?
+    /// The roster's edits that were made since the start. No version that a restored disk has lost can contain them.
+    private var recentEdits: Set<RosterEdit> = []
     private var backup: BackupRoster?
     /// Whether the admin has found, since it started, versions that its disk had lost.
     private var isRestored = false
@@ -227,7 +229,9 @@ package struct AccessTracker: Sendable {
         case .report(let report, let member): if let situation { receive(report, by: member, situation, now) }
         case .adminReturned: room.reportAgain(now)
         case .survey(let seed): survey.begin(with: knocker.knocks(recoveringWith: seed), now)
-        case .propose(let edition): save(edition, isProposal: true)
+        case .propose(let edition):
+            recentEdits.formUnion(roster?.missingEdits(of: edition.roster) ?? [])
+            save(edition, isProposal: true)
         case .saved(let succeeded): saved(succeeded, situation, now)
         case .inForce(let isUnenforced):
             self.isUnenforced = isUnenforced
@@ -411,6 +415,7 @@ package struct AccessTracker: Sendable {
         anchor = new.stamp.anchor
         signed = new.signed
         keys = new.keys
+        recentEdits.formIntersection(new.roster.edits)
         knocker.forgetRefusal()
         refusedVersion = nil
         if source != nil || previous?.appointment != new.roster.appointment { unmerged = nil }
@@ -557,7 +562,7 @@ package struct AccessTracker: Sendable {
         guard isAdmin, let own = edition else { return false }
         let higher = own.stamp < theirs.stamp ? theirs : own
         var draft = RosterDraft(higher.roster, keys: higher.keys, table: RecordTable(), waiting: [])
-        draft.merge(own: own.roster, theirs: theirs.roster)
+        draft.merge(own: own.roster, theirs: theirs.roster, recent: recentEdits)
         guard draft.roster != higher.roster else {
             if unmerged?.stamp == theirs.stamp { unmerged = nil }
             return false

@@ -520,15 +520,17 @@ struct RosterDraft {
     /// admin's restored disk had lost does.
     /// - Parameter own: the version whose edits were made later. The draft must start from the higher of the two
     ///   versions.
-    mutating func merge(own: Roster, theirs: Roster) {
+    /// - Parameter recent: edits that are known to be later than `theirs`, even if it has dropped those in their places.
+    mutating func merge(own: Roster, theirs: Roster, recent: Set<RosterEdit> = []) {
         let lower = roster == own ? theirs : own
-        let lacksEdits = !roster.missingEdits(of: lower).isEmpty
+        let missing = recent.subtracting(theirs.edits).union(theirs.missingEdits(of: own))
+        let later = own.edits.filter(missing.contains)
+        let lacksEdits = roster == own ? !own.missingEdits(of: theirs).isEmpty : !later.isEmpty
         mergeMachines(lower)
         guard lacksEdits else { return }
         roster.rules = theirs.rules
         for (node, machine) in theirs.machines { roster.machines[node]?.groups = machine.groups }
         for edit in own.missingEdits(of: theirs) { repeatMembership(edit.change, listedIn: theirs) }
-        let later = theirs.missingEdits(of: own)
         for edit in later {
             repeatMembership(edit.change, listedIn: own)
             repeatRules(edit.change)

@@ -9,7 +9,8 @@ package struct Fleet: Sendable {
     package private(set) var rows: [MachineRow]
     /// The faults of the rows as lines: the missing paths first, then the machines' own problems.
     package private(set) var faultGroups: [FaultGroup] = []
-    /// The listed machines whose records have expired or were forgotten, by name.
+    /// The listed machines whose records have expired or were forgotten, and the vacant places whose invitations have
+    /// ended, by name.
     package private(set) var forgotten: [AccessInfo.Machine] = []
     /// The machines that are banned, or that the admin has removed.
     package private(set) var removed: Set<NodeIdentifier> = []
@@ -56,9 +57,11 @@ package struct Fleet: Sendable {
         removed = Set(rows.filter { $0.liveness == .banned }.map(\.nodeID))
         removed.formUnion(listed.values.filter { $0.state == .removed }.map(\.nodeID))
         let known = Set(rows.map(\.nodeID))
-        forgotten = listed.values.filter { $0.state == .listed && !known.contains($0.nodeID) }.sorted {
-            ($0.node, $0.nodeID) < ($1.node, $1.nodeID)
+        let awaited = Set((access?.invitations ?? []).filter { $0.expiresInSeconds != 0 }.compactMap(\.replaces))
+        let absent = listed.values.filter {
+            $0.state == .vacant ? !awaited.contains($0.node) : $0.state == .listed && !known.contains($0.nodeID)
         }
+        forgotten = absent.sorted { ($0.node, $0.nodeID) < ($1.node, $1.nodeID) }
     }
 
     /// The machines that are expected to work. Departed and banned machines are not.

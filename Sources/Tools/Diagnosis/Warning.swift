@@ -55,6 +55,14 @@ extension Facts {
     }
 
     private func warning(ofForgotten machine: AccessInfo.Machine) -> Warning {
+        guard machine.state != .vacant else {
+            let fix = withAuthority(
+                "\(.leasectl) invite --replace \(machine.nodeID)", note: "if no machine will come, `node remove` it")
+            return Warning(
+                code: Problem.down.code, subject: machine.node,
+                what: "no machine has taken the place of \(machine.node), and its invitation has ended",
+                fix: fix.text(for: shell))
+        }
         let fix = withAuthority(
             "\(.leasectl) node remove \(machine.nodeID)", note: "only if it is gone for good; otherwise switch it on")
         return Warning(

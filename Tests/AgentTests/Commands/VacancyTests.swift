@@ -2,6 +2,7 @@ import Access
 import Addressing
 import ControlAPI
 import Gossip
+import Health
 import Keys
 import LeaseLedger
 import Simulation
@@ -169,6 +170,8 @@ import Testing
         case .removal: try cluster.remove(try #require(info.machines.first { $0.state == .vacant }).nodeID.short)
         }
         cluster.wait()
+        let fleet = Fleet(status: nil, leases: [], members: [], access: try cluster.view().accessInfo)
+        #expect(fleet.forgotten.contains { $0.state == .vacant } == ![.repetition, .removal].contains(end))
         let late = try cluster.join("shop2", with: first)
         cluster.wait(15)
         #expect(try reason(against: late) == (end == .expiry ? "expired" : "cancelled"))

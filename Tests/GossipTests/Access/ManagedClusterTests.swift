@@ -335,6 +335,19 @@ extension SimulatedCluster {
         #expect(cluster.roster(of: 2)?.machines[cluster.nodeID(at: 1)]?.groups == ["shops"])
     }
 
+    @Test(arguments: [0, 80])
+    func `a restored admin keeps its edits although the members' roster has dropped older ones`(invitations: Int) throws
+    {
+        var cluster = try SimulatedCluster.managed(3)
+        let lost = (1...70).map { AccessChange.groups(cluster.nodeID(at: 1), ["shop\($0)"]) }
+        let rule = AllowRule(from: .all, to: .all, services: [.tcp(80...80)])
+        try restore(&cluster, losing: lost, then: [.allow(rule), .disallow(.everything)], invitations: invitations)
+        cluster.run(for: .seconds(40))
+        #expect(cluster.haveEqualRosters)
+        #expect(cluster.roster(of: 2)?.rules == [rule])
+        #expect(cluster.roster(of: 2)?.machines[cluster.nodeID(at: 1)]?.groups == ["shop70"])
+    }
+
     @Test(arguments: [0, 9], [false, true])
     func `after a restore, the operator's last word on a removal stands`(invitations: Int, removesAgain: Bool) throws {
         var cluster = try SimulatedCluster.managed(3)

@@ -161,5 +161,17 @@ extension Integration {
             #expect(try pods[0].ping(pods[1], limit: 20).succeeded)
             try await expectRefusal(of: stolen, by: [node], counter: "datagramsOutdatedStranger")
         }
+
+        @Test func `such a member gets the door key even if NAT drops its own datagrams`() async throws {
+            let lab = try await Lab.cluster(nodes: 3)
+            let (node, away) = (lab.nodes[0], lab.nodes[1])
+            let old = try away.leasectl.keys().sealing
+            try await banWhileOneIsOff(in: lab)
+            try node.namespace.run(
+                "nft", "table ip router { chain in { type filter hook input priority 0; udp dport 8473 drop; }; }")
+            try node.leasectl.must("access", "enable")
+            try await away.bringUp()
+            try await waitUntil("n2 has the door key", away.leasectl.keys().sealing) { $0 != old }
+        }
     }
 }

@@ -412,7 +412,7 @@ package struct Node: Sendable {
     // MARK: Keys
 
     private mutating func feedKeyTracker(_ input: KeyTracker.Input) {
-        guard !gossip.isManaged else { return }
+        guard let input = gossip.isManaged ? keyTracker.narrowedToDoor(input) : input else { return }
         for effect in keyTracker.handle(input, at: now) { carryOut(effect) }
     }
 
@@ -455,6 +455,7 @@ package struct Node: Sendable {
         guard let file = keyTracker.file else { return }
         keyTracker = KeyTracker(file: file, randomSeed: 0)
         effects.append(.useKeys(keys))
+        feedKeyTracker(.peersChanged(gossip.liveKeyPeers + gossip.downKeyPeers))
     }
 
     /// Publishes in the node's record which keys it holds.
@@ -479,8 +480,10 @@ package struct Node: Sendable {
             !DatagramHeader.isForwarded(datagram.bytes), let peer = gossip.keyPeer(sender, at: datagram.source)
         else { return }
         let answers = keyTracker.handle(.heard(peer, key: datagram.key), at: now)
+        // A managed cluster keeps its outdated keys for good, and a banned machine can write any sender into a header.
+        let mayBeMember = !gossip.isManaged || peer.security.keyIDs.contains(datagram.key.bits)
         // The peer may need this node's record to accept its incarnation. It is a roll call's last message.
-        if !answers.isEmpty, let record = gossip.rollCall.last {
+        if !answers.isEmpty, mayBeMember, let record = gossip.rollCall.last {
             feedGossip(.carry([record], to: datagram.source), sealingWith: datagram.key)
         }
         for effect in answers { carryOut(effect) }

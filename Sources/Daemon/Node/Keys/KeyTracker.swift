@@ -235,6 +235,16 @@ struct KeyTracker: Sendable {
     /// Whether a peer can read only an older key of the ring.
     private func lacksSealingKey(_ peer: Peer) -> Bool { commonKey(with: peer).map { $0 != state?.sealingID } ?? false }
 
+    /// The part of an input that counts in a managed cluster, where the sealing key is the door key. Only the members
+    /// that have missed that key still get the ring.
+    func narrowedToDoor(_ input: Input) -> Input? {
+        switch input {
+        case .peersChanged(let peers): .peersChanged(peers.filter(lacksSealingKey))
+        case .tick(let live, let down): .tick(live: live.filter(lacksSealingKey), down: down)
+        case .heard, .welcomed, .received, .saved, .saveFailed: nil
+        }
+    }
+
     private mutating func beginReminders(_ now: Instant) {
         reminders = 0
         remindsAt = now + Self.reminderBackoff.first

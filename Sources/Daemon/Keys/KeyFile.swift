@@ -30,6 +30,11 @@ package struct KeyFile: Sendable {
             let namesAnother = clusterID != nil && ownCluster != nil && clusterID != ownCluster
             return !hasHadPeer && (namesAnother || digest != KeyRingFile.digest(of: keys))
         }
+
+        /// Whether the file only follows a rotation in the machine's own cluster. Its keys would imply another cluster.
+        package func followsRotation(of ring: KeyRingState, in ownCluster: UInt64?) -> Bool {
+            ring.hasHistory && ring.unknownKeys(in: keys).isEmpty && (clusterID == nil || clusterID == ownCluster)
+        }
     }
 
     package let path: String

@@ -66,6 +66,20 @@ import Testing
         #expect(!file.isUsed(after: nil, hasHadPeer: false, tokenCluster: 8))
     }
 
+    @Test func `a key file that follows a rotation gives a lone machine no other cluster`() throws {
+        let new = ClusterKey()
+        var ring = KeyRingState(KeyRing(sealing: key))
+        try ring.add(new)
+        try ring.use(new.id)
+        func follows(_ key: ClusterKey, naming cluster: UInt64?) -> Bool {
+            KeyFile.Contents(keys: KeyRing(sealing: key), clusterID: cluster).followsRotation(of: ring, in: 7)
+        }
+        #expect(follows(new, naming: nil))
+        #expect(follows(new, naming: 7))
+        #expect(!follows(new, naming: 8))
+        #expect(!follows(ClusterKey(), naming: nil))
+    }
+
     @Test func `a missing key file stops only a machine without keys`() throws {
         let settings = try NetworkSettingsRequest().resolved()
         try LeaseStore(stateDirectory: folder).saveSettings(clusterID: 7, settings, agreed: true)

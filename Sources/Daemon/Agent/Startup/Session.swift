@@ -256,7 +256,7 @@ extension Launcher {
             stored?.state ?? KeyRing(session.state.keys.compactMap { ClusterKey(bytes: $0) }).map(KeyRingState.init)
         let digest = stored?.fileDigest ?? KeyRingFile.noFile
         var clusterID = known ?? token?.clusterID
-        if let file = session.keyFile,
+        if let file = session.keyFile, state.map({ file.followsRotation(of: $0, in: known) }) != true,
             file.isUsed(
                 after: state == nil ? nil : digest, in: known, hasHadPeer: session.hasHadPeer,
                 tokenCluster: token?.clusterID)

@@ -159,6 +159,20 @@ import Testing
         }
     }
 
+    @Test func `a new observer with a key file waits for a VXLAN cluster whose seed is silent`() async throws {
+        let lab = try await Lab.cluster(nodes: 1)
+        let (member, observer) = (lab.nodes[0], try lab.addNode())
+        try member.stop()
+        observer.options = member.options
+        observer.options.backend = nil
+        observer.options.extra = ["--observer"]
+        try observer.start()
+        try await Task.sleep(for: .seconds(30))
+        try await member.bringUp()
+        try await observer.waitReady()
+        try await observer.namespace.reaches(member.addPod().address)
+    }
+
     @Test func `an observer's status fails for a peer that only WireGuard could reach`() async throws {
         let lab = try Lab(nodes: 3)
         let (near, far, observer) = (lab.nodes[0], lab.nodes[1], lab.nodes[2])

@@ -96,6 +96,21 @@ import Testing
         #expect(cluster.storedSettings == Array(repeating: try testSettings().encrypted, count: 3))
     }
 
+    @Test(arguments: seeds)
+    func `two newcomers that hear each other first still join the VXLAN cluster of a slower seed`(seed: UInt64) throws {
+        var cluster = try cluster(of: 4, seed: seed)
+        cluster.start(0, seeds: [], settings: try testSettings())
+        cluster.start(1, seeds: [0])
+        cluster.run(for: .seconds(10))
+        cluster.network.isConnected = { ($0 < 2) == ($1 < 2) }
+        for index in [2, 3] { cluster.start(index, seeds: [0, 1, 2, 3]) }
+        cluster.run(for: .milliseconds(200))
+        cluster.network.mend()
+        cluster.run(for: .seconds(20))
+        #expect(cluster.peerCounts == [3, 3, 3, 3])
+        #expect(cluster.storedSettings == Array(repeating: try testSettings(), count: 4))
+    }
+
     @Test func `machines that have had a peer keep their mode when two clusters meet`() throws {
         var cluster = try cluster(of: 4)
         cluster.start(0, seeds: [])

@@ -932,7 +932,7 @@ struct GossipParts: ~Copyable, Sendable {
     private mutating func agree(
         on theirs: SettingsOffer, from sender: NodeID, at source: Destination, _ now: Instant
     ) -> Bool {
-        switch joiner.agree(on: theirs, from: sender, isAlone: hasNeverHadPeer, now) {
+        switch joiner.agree(on: theirs, from: sender, at: source.endpoint, isAlone: hasNeverHadPeer, now) {
         case .same(let isNew):
             if isNew { effects.append(.settled(joiner.offer.settings)) }
             return true

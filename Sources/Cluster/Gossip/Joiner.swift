@@ -85,6 +85,8 @@ struct Joiner: Sendable {
     private var search: Search?
     private var seeds: [Endpoint] = []
     private var seedMembers: [Endpoint: SeedMember] = [:]
+    /// The seeds that have turned out to be new machines too.
+    private var newSeeds: Set<Endpoint> = []
     private var nextSeedCheck: Instant?
     /// When the checks began to find a seed without a live member. Nil if the last check found none.
     private var seedsMissedSince: Instant?
@@ -102,6 +104,8 @@ struct Joiner: Sendable {
     private static let settlingTime = Duration.seconds(30)
     /// The number of round trips from a welcome until the table of a small cluster has been read.
     private static let roundTripsForTable = 6
+    /// How long new machines leave to their other seeds before they create an encrypted cluster together.
+    private static let headStart = Duration.seconds(1)
     /// How long a seed gets no join request after a live member has answered for it.
     private static let seedPause = Duration.seconds(60)
 
@@ -292,7 +296,9 @@ struct Joiner: Sendable {
     /// Decides between the offers of two nodes. Settings that are in use win, then the offer with more explicitly
     /// chosen values, then the offer of the lower nodeID.
     /// - Parameter isAlone: whether this node has never had a peer.
-    mutating func agree(on theirs: SettingsOffer, from sender: NodeID, isAlone: Bool, _ now: Instant) -> Agreement {
+    mutating func agree(
+        on theirs: SettingsOffer, from sender: NodeID, at source: Endpoint, isAlone: Bool, _ now: Instant
+    ) -> Agreement {
         let isForeign = isSettled && theirs.agreed && !theirs.settings.agrees(with: offer.settings)
         if isForeign { return .foreign }
         hasComparedSettings = true
@@ -306,6 +312,10 @@ struct Joiner: Sendable {
             guard theirs.agreed else { return .lead }
             hasUsedToken = true
             return follow(theirs)
+        }
+        if !isSettled, !theirs.agreed {
+            if isSeed(source) { newSeeds.insert(source) }
+            if !theirs.namesBackend, awaitsOtherSeeds(now) { return .lead }
         }
         if theirs.settings.agrees(with: offer.settings) {
             let known = offer.settings
@@ -322,6 +332,13 @@ struct Joiner: Sendable {
         if isSettled { return .lead }
         guard theirs.agreed || (theirs.named, nodeID) > (offer.named, sender) else { return .lead }
         return follow(theirs)
+    }
+
+    /// Whether a member of a VXLAN cluster may still answer. Once two machines have chosen encryption, they keep it, and
+    /// would reach none of that cluster's containers.
+    private func awaitsOtherSeeds(_ now: Instant) -> Bool {
+        now - startedAt < Self.headStart && withDefaultBackend(offer.settings).isEncrypted
+            && seeds.contains { $0 != own && !newSeeds.contains($0) }
     }
 
     private func follow(_ theirs: SettingsOffer) -> Agreement {

@@ -161,7 +161,9 @@ package struct NodeStart: Sendable {
         let isWaiting = gossip.access.map { $0.isOutside && !$0.hasNewInvitation } == true
         let predecessor = isWaiting ? previous?.record : nil
         if let subnet = predecessor?.claim?.subnet { gossip.hint = subnet }
-        gossip.founding = token != nil || isManaged ? .never : hasLostDatabase ? .afterTimeout : .freely
+        // An observer cannot be part of the encrypted cluster that it would create.
+        let awaitsSeeds = configuration.isObserver && gossip.hasSeeds && setup.encryption.createsEncryptedCluster
+        gossip.founding = token != nil || isManaged || awaitsSeeds ? .never : hasLostDatabase ? .afterTimeout : .freely
         if token != nil, !offer.agreed, var defaults = try? NetworkSettingsRequest().resolved() {
             defaults.isAutomatic = request.isAutomatic
             // No node of any release prefers this offer to its own.

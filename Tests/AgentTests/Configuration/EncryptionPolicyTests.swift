@@ -108,8 +108,12 @@ import Testing
         #expect(offersWireGuard(machine, previous: held))
     }
 
-    @Test(arguments: [["allow-from": ["192.168.1.0/24"]], ["no-tunnel-filter": ["true"]]] as [[Setting: [String]]])
-    func `a public machine that admits other sources stays on VXLAN`(flags: [Setting: [String]]) throws {
+    @Test(
+        arguments: [["allow-from": ["192.168.1.0/24"]], ["no-tunnel-filter": ["true"]], ["gbp": ["true"]]]
+            as [[Setting: [String]]])
+    func `a public machine that admits other sources, or carries marks, stays on VXLAN`(flags: [Setting: [String]])
+        throws
+    {
         #expect(!offersWireGuard(try policy(flags, isNew: false)))
     }
 

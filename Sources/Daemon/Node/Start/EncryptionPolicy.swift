@@ -52,7 +52,7 @@ package struct EncryptionPolicy: Sendable {
         guard isExposed, hasWireGuard, !configuration.isObserver else { return self }
         var policy = self
         if previous?.addsWireGuard != true {
-            if admitsOtherSources { return self }
+            if admitsOtherSources || configuration.gbp { return self }
             let wasObstructed = isBoot && previous?.isWireGuardObstructed == true
             if wasObstructed || isObstructed() { policy.options.isWireGuardObstructed = true }
         }
@@ -112,6 +112,8 @@ package struct EncryptionPolicy: Sendable {
             } else if hasWireGuard, admitsOtherSources {
                 "WireGuard would not carry the addresses that --allow-from or --no-tunnel-filter admits; if no other "
                     + "machine passes those on, run `feltd up --backend wireguard`"
+            } else if hasWireGuard, configuration.gbp {
+                "WireGuard would not carry the marks of --gbp; if no rule needs them, run `feltd up --backend wireguard`"
             } else if hasWireGuard {
                 "a firewall rule names \(device); let it cover \(wireGuard) too, and run `feltd up --backend wireguard`. "
                     + "If no rule does, nft is missing or another network has \(wireGuard); fix that, and restart feltd"

@@ -25,7 +25,8 @@ import Testing
         defer { _ = try? shell("rm -r \(folder)") }
         let file = PathsFile(besideDatabase: "\(folder)/felt.db")
         let endpoint = Endpoint(address: try AnyIPAddress(parsing: "203.0.113.7"), port: 8473)
-        try file.write([NodeID(bits: 1): endpoint], movedPorts: [endpoint: 40_001])
+        try file.write([NodeID(bits: 1): endpoint], movedPorts: [endpoint: 40_001], encrypted: [NodeID(bits: 1)])
+        #expect(file.readEncrypted() == [NodeID(bits: 1)])
         try shell("printf '%s\\n' 'port 203.0.113.8 8473' 'port 203.0.113.9 8473 0' 'port ::1 1 2' >>\(folder)/paths")
         #expect(file.readMovedPorts() == [endpoint: 40_001])
         #expect(file.read() == [NodeID(bits: 1): endpoint])

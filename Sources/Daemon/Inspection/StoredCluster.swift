@@ -140,14 +140,18 @@ package struct StoredCluster {
         if let record, let clusterID = state.clusterID {
             configuration.followIPv6(of: record, among: table, clusterID: clusterID)
         }
-        let (paths, cleartext) = (PathsFile(besideDatabase: path).read(), PathEnd.cleartextSubnets())
+        let file = PathsFile(besideDatabase: path)
+        let (paths, encrypted, cleartext) = (file.read(), file.readEncrypted(), PathEnd.cleartextSubnets())
         var input = PlanInput(
             configuration, underlay: underlay, table: table, own: own.nodeID,
             flannel: state.flannelLeases.map { PeerLease($0, settings) }, plainRoutes: PathEnd.plainRoutes(),
             evidence: { peer in
                 var path = paths[peer.nodeID].map { ProvenPath(gossipAt: $0, to: peer, over: underlay) }
                 path?.isCurrent = false
-                return PeerEvidence(path: path, hasLinkProof: peer.claim.map { cleartext.contains($0.subnet) } == true)
+                var evidence = PeerEvidence(
+                    path: path, hasLinkProof: peer.claim.map { cleartext.contains($0.subnet) } == true)
+                evidence.hasUsedWireGuard = encrypted.contains(peer.nodeID)
+                return evidence
             })
         input.routeMTUs = PathEnd.routeMTUs()
         if let guests = try? GuestsFile(besideDatabase: path).read() {

@@ -11,14 +11,17 @@ package struct StoredPaths: Equatable, Sendable {
     package var neighbours: [NodeID: MACAddress]
     /// See `Gossip.movedPorts`.
     package var movedPorts: [Endpoint: UInt16]
+    /// See `PeerEvidence.hasUsedWireGuard`.
+    package var encrypted: Set<NodeID>
 
     package init(
         endpoints: [NodeID: Endpoint] = [:], neighbours: [NodeID: MACAddress] = [:],
-        movedPorts: [Endpoint: UInt16] = [:]
+        movedPorts: [Endpoint: UInt16] = [:], encrypted: Set<NodeID> = []
     ) {
         self.endpoints = endpoints
         self.neighbours = neighbours
         self.movedPorts = movedPorts
+        self.encrypted = encrypted
     }
 }
 
@@ -26,6 +29,8 @@ package struct StoredPaths: Equatable, Sendable {
 /// ports must not wear out the disk, so the pause between two writes doubles while they keep coming.
 struct PathMemory {
     private var noted: [NodeID: Path]
+    /// See `StoredPaths.encrypted`.
+    private(set) var encrypted: Set<NodeID>
     private var stored: StoredPaths
     private var lastWrite: Instant?
     private var pause = backoff.first
@@ -35,6 +40,7 @@ struct PathMemory {
 
     init(stored: StoredPaths) {
         self.stored = stored
+        encrypted = stored.encrypted
         noted = stored.endpoints.mapValues { .direct($0) }
     }
 
@@ -45,6 +51,14 @@ struct PathMemory {
         scheduleWrite(at: now)
         guard path != noted[node] ?? .direct(published) else { return false }
         noted[node] = path == .direct(published) ? nil : path
+        return true
+    }
+
+    /// - Returns: whether that is news.
+    mutating func note(isEncrypted: Bool, to node: NodeID, at now: Instant) -> Bool {
+        guard isEncrypted != encrypted.contains(node) else { return false }
+        encrypted.formSymmetricDifference([node])
+        scheduleWrite(at: now)
         return true
     }
 

@@ -31,6 +31,8 @@ struct PeerPath {
     /// Where WireGuard sends the peer's packets so that they travel in frames. Nil if there is no socket for that.
     var frameEndpoint: Endpoint?
     var hasLinkProof = false
+    /// See `PeerEvidence`.
+    var hasUsedWireGuard = false
     /// Whether this machine's feltd keeps running. Once it stops, no frames pass.
     var isAttended = true
     /// The plan that the kernel was last given for the peer's current subnet. Nil if there is none.
@@ -108,6 +110,7 @@ struct PeerPath {
     /// The facts from which the plan derives both where the peer's packets go and which of them may come in.
     var evidence: PeerEvidence {
         var evidence = PeerEvidence(path: tunnelEnd, isLive: isLive, hasLinkProof: hasLinkProof)
+        evidence.hasUsedWireGuard = hasUsedWireGuard
         evidence.keepalive = use.policy.tunnelKeepalive
         return evidence
     }

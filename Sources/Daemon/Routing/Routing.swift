@@ -290,6 +290,7 @@ package struct Routing: Sendable {
             path.frameEndpoint = Endpoint(address: .v4(address), port: framePort)
         }
         path.hasLinkProof = path.linkCandidate.map { links.isProven(node, $0, on: reconciler.underlay) } ?? false
+        path.hasUsedWireGuard = pathMemory.encrypted.contains(node)
         path.planned = planned[node]?.first { $0.subnet == peer.claim?.subnet }
         path.outcome = prober.outcome(for: node)
         return path
@@ -472,7 +473,8 @@ package struct Routing: Sendable {
     private mutating func storePaths(_ moment: Moment) {
         let paths = StoredPaths(
             endpoints: moment.gossip.pathsToStore, neighbours: links.addressesToStore,
-            movedPorts: moment.gossip.movedPorts)
+            movedPorts: moment.gossip.movedPorts,
+            encrypted: pathMemory.encrypted.filter { moment.gossip.ledger?.table[$0] != nil })
         if let unsaved = pathMemory.takeUnsaved(paths, at: moment.now) { effects.append(.storePaths(unsaved)) }
     }
 
@@ -618,7 +620,13 @@ package struct Routing: Sendable {
         if case .success(let report) = outcome {
             changedTargets.add(report.scope)
             for node in report.scope.nodes ?? Set(planned.keys) { planned[node] = nil }
-            for peer in report.plan?.peers(in: report.scope) ?? [] { planned[peer.nodeID, default: []].append(peer) }
+            for peer in report.plan?.peers(in: report.scope) ?? [] {
+                planned[peer.nodeID, default: []].append(peer)
+                guard let isEncrypted = report.plan?.replacesCleartext(for: peer),
+                    pathMemory.note(isEncrypted: isEncrypted, to: peer.nodeID, at: moment.now)
+                else { continue }
+                changedPeers.add(PeerScope([peer.nodeID]))
+            }
             // Stores the leases only now, because the reconciliation recognises flannel's routes by them.
             if let leases = flannel.takeUnsaved() { effects.append(.storeFlannelLeases(leases)) }
         }

@@ -6,7 +6,8 @@ internal import POSIX
 /// One line for each peer: nodeID, address and port. Each path is proven again, so a lost file or line only costs time.
 ///
 /// A line of nodeID, "link" and a hardware address names a neighbour whose record does not. A line of "port", an
-/// address, its port and a source port names a moved flow.
+/// address, its port and a source port names a moved flow. A line of nodeID and "wireguard" names a peer to which
+/// WireGuard has replaced cleartext. Without that line, cleartext flows after a boot until the next handshake.
 package struct PathsFile: Sendable {
     let path: String
 
@@ -43,12 +44,18 @@ package struct PathsFile: Sendable {
         return ports
     }
 
+    package func readEncrypted() -> Set<NodeID> {
+        Set(lines.filter { $0.dropFirst().first == "wireguard" }.compactMap { NodeID(hexadecimal: $0[0]) })
+    }
+
     package func write(
-        _ paths: [NodeID: Endpoint], neighbours: [NodeID: MACAddress] = [:], movedPorts: [Endpoint: UInt16] = [:]
+        _ paths: [NodeID: Endpoint], neighbours: [NodeID: MACAddress] = [:], movedPorts: [Endpoint: UInt16] = [:],
+        encrypted: Set<NodeID> = []
     ) throws {
         var lines = paths.map { "\($0.key) \($0.value.address) \($0.value.port)\n" }
         lines += neighbours.map { "\($0.key) link \($0.value)\n" }
         lines += movedPorts.map { "port \($0.key.address) \($0.key.port) \($0.value)\n" }
+        lines += encrypted.map { "\($0) wireguard\n" }
         try Files.write(Array(lines.sorted().joined().utf8), to: path)
     }
 

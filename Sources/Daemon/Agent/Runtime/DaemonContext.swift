@@ -40,7 +40,8 @@ struct DaemonContext: Sendable {
         var left = Routing.Inheritance()
         let paths = PathsFile(besideDatabase: store.path)
         left.paths = StoredPaths(
-            endpoints: paths.read(), neighbours: paths.readNeighbours(), movedPorts: paths.readMovedPorts())
+            endpoints: paths.read(), neighbours: paths.readNeighbours(), movedPorts: paths.readMovedPorts(),
+            encrypted: paths.readEncrypted())
         left.cleartextSubnets = PathEnd.cleartextSubnets()
         left.link = LinkChange.read(underlay)
         left.flannelLeases = start.state.flannelLeases

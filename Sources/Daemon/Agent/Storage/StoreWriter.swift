@@ -145,7 +145,7 @@ actor StoreWriter {
     /// Saves the paths to peers. If the disk refuses them, the next instance searches for them.
     func save(_ paths: StoredPaths) {
         try? PathsFile(besideDatabase: path).write(
-            paths.endpoints, neighbours: paths.neighbours, movedPorts: paths.movedPorts)
+            paths.endpoints, neighbours: paths.neighbours, movedPorts: paths.movedPorts, encrypted: paths.encrypted)
     }
 
     /// - Returns: whether earlier calls had left something to write.

@@ -196,6 +196,13 @@ package struct NetworkPlan: Hashable, Sendable {
 
     package func peers(in scope: PeerScope) -> [Peer] { scope.nodes.map(peers.only) ?? peers }
 
+    /// Whether WireGuard carries a peer's packets in place of the cluster's own backend. Nil if nothing carries them.
+    package func replacesCleartext(for peer: Peer) -> Bool? {
+        let hasChoice =
+            peer.pairing == .fixed && !configuration.requiresEncryption && configuration.settings.backend != .wireGuard
+        return (try? peer.path.get()).map { hasChoice && $0.isEncrypted }
+    }
+
     private mutating func summarisePeers() {
         hasNarrowPaths = peers.contains { peer in
             IPFamily.allCases.compactMap(peer.path(for:)).contains { $0.mtu < mtu }

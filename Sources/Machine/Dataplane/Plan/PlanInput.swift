@@ -94,6 +94,7 @@ package struct PlanInput: Hashable, Sendable {
         lease.linkMTU = peer.link?.mtu.map { UInt32($0) }
         if peer.publicIP != lease.publicIP { lease.underlayFamily = peer.publicIP.family }
         lease.hasLinkProof = found.hasLinkProof
+        lease.hasUsedWireGuard = found.hasUsedWireGuard
         return lease
     }
 
@@ -197,6 +198,8 @@ package struct PeerLease: Hashable, Sendable {
     var linkMTU: UInt32?
     /// See `PeerEvidence`.
     var hasLinkProof = false
+    /// See `PeerEvidence`.
+    var hasUsedWireGuard = false
     /// The address family of the peer's underlay. Nil if it is the family of `publicIP`.
     var underlayFamily: IPFamily?
     /// `NetworkPlan` sets it before it asks the tunnels.
@@ -258,6 +261,9 @@ package struct PeerEvidence: Hashable, Sendable {
     package var isLive: Bool
     /// Whether the peer is the machine that has its address on this machine's link.
     package var hasLinkProof: Bool
+    /// Whether WireGuard has replaced a cleartext path to the peer before. A boot of either machine makes the kernel
+    /// forget their handshakes, and the pair must not go back to cleartext then.
+    package var hasUsedWireGuard = false
     /// Seconds between the tunnel's keepalives, if it needs any. Nil for the usual interval.
     package var keepalive: UInt16?
 

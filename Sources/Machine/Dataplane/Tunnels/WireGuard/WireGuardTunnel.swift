@@ -51,8 +51,8 @@ struct WireGuardTunnel: Tunnel {
         case .sameLink: return peer.plainRoute == .blocked ? .doubted(end) : .standby(end)
         case .encrypted, .unproven: return .usable(end)
         case .fixed:
-            let isUntried = evidence.handshakes[offer.publicKey] == nil && peer.path?.isOnDemand != true
-            return isUntried ? .untried(end) : .usable(end)
+            let isTried = evidence.handshakes[offer.publicKey] != nil || peer.hasUsedWireGuard
+            return isTried || peer.path?.isOnDemand == true ? .usable(end) : .untried(end)
         }
     }
 

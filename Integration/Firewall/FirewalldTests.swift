@@ -13,6 +13,9 @@ private final class Server {
     init(_ node: Node) async throws {
         machine = try await Machine(node)
         Firewall.prepare(machine)
+        // feltd looks at the files of the machine's firewalld.
+        let script = #"mount --bind "$0" /etc/firewalld && exec "$@""#
+        node.wrapper = ["unshare", "--mount", "sh", "-c", script, "\(node.folder)/etc/firewalld"]
         // Otherwise most refusals would take a second.
         for limit in ["ipv4/icmp_ratelimit", "ipv6/icmp/ratelimit"] { try node.namespace.set("net/\(limit)", to: "0") }
         for port in Self.ports {
@@ -122,6 +125,12 @@ extension Integration {
             try await server.expect([7_000], from: pods[1])
             try await server.expect([], from: pods[2])
 
+            // A saved copy would name the owner's service, and firewalld would fail once that is deleted.
+            try server.run("firewall-cmd --runtime-to-permanent")
+            try await waitUntil("no copy is saved", server.run("firewall-cmd --permanent --info-zone=via-felt")) {
+                !$0.contains("priority=\"84")
+            }
+
             try server.run("firewall-cmd --runtime-to-permanent")
             try hq.stop()
             try server.run("leasectl cleanup")
@@ -154,6 +163,7 @@ extension Integration {
                 firewall-cmd --zone=trusted --add-rich-rule='rule port port=9090 protocol=tcp reject'
                 """)
             func expectBoth() async throws {
+                try await server.expect(Server.ports.filter { $0 != 9_090 }, from: pods[0])
                 try await server.expect([22], from: pods[1])
                 try await server.expect([22, 80, 5_432], from: pods[3], at: others[0])
             }

@@ -1,4 +1,5 @@
 internal import Addressing
+internal import Glibc
 internal import Netlink
 
 /// firewalld's zones, as `firewall-cmd --list-all-zones` prints them.
@@ -165,11 +166,13 @@ struct FirewalldZones {
     private var hasSavedSettings: Bool { zones.values.contains { !$0.ownRules.isEmpty } }
 
     /// The arguments that create the own zone, and take saved settings out of `trusted`, where a reload would put them.
+    /// The own zone loses its saved rules as well: firewalld would not load it once the owner deletes a service they name.
     func permanentChanges(for rules: RuntimeRules) -> [[String]] {
         var changes = zones[Self.ownZone] == nil ? [["--new-zone=\(Self.ownZone)"]] : []
         let settings = hasOwnZone ? [] : ["--add-rich-rule=\(Self.lastRule)", "--set-target=ACCEPT"]
         changes += settings.map { ["--zone=\(Self.ownZone)", $0] }
         guard hasSavedSettings else { return changes }
+        changes += Self.commands("remove", serviceRules(of: rules, in: Self.ownZone), in: Self.ownZone)
         let sources = self["trusted"].networks.filter { $0 == rules.zoneSource }
         return changes + removals(of: rules, sources + previousSources(of: rules, in: "trusted"), from: "trusted")
     }
@@ -263,11 +266,19 @@ struct FirewalldDriver {
     private var clientPort: UInt16?
     /// Whether the permanent configuration has been checked since the runtime settings last had to change.
     private var hasCheckedPermanent = false
+    /// When the own zone was last saved. --runtime-to-permanent changes nothing else that feltd could notice.
+    private var savedAt: Int?
 
     /// - Returns: whether anything was changed.
     mutating func keep(_ plan: FirewallPlan, on interfaces: Interfaces) throws(FirewallError) -> Bool {
         let services = FirewalldServices(plan.runtimes, access: plan.access?.plan)
         let table = try? TableListing.read("firewalld", nil)?.rules
+        let lastSave = Self.lastSave()
+        if lastSave != savedAt {
+            savedAt = lastSave
+            hasCheckedPermanent = false
+            kept = nil
+        }
         if let kept, kept.services == services, kept.alternatives == interfaces.alternatives, kept.table == table {
             return false
         }
@@ -293,6 +304,13 @@ struct FirewalldDriver {
         }
         kept = table.map { (services, interfaces.alternatives, $0) }
         return false
+    }
+
+    /// In nanoseconds. Nil if the zone has no file.
+    private static func lastSave() -> Int? {
+        var file = stat()
+        guard stat("/etc/firewalld/zones/\(FirewalldZones.ownZone).xml", &file) == 0 else { return nil }
+        return file.st_mtim.tv_sec &* 1_000_000_000 &+ file.st_mtim.tv_nsec
     }
 }
 

@@ -48,7 +48,7 @@ struct FirewalldServices: Equatable {
         let cluster = [rules.network.asSource, here]
         let icmp = "protocol value=\"\(rules.network.family == .v4 ? "icmp" : "ipv6-icmp")\" "
         let probes = [icmp] + rules.ports.map { "port port=\"\($0)\" protocol=\"udp\" " }
-        var open = [rules.ownSubnet?.asSource].compactMap(\.self) + cluster.flatMap { way in probes.map { way + $0 } }
+        var open = cluster.flatMap { way in probes.map { way + $0 } }
         if isInTrusted {
             // The zone's other sources and interfaces, such as podman's and Incus's, keep their way to the subnet.
             let others = Set(trusted.networks + trusted.routed).sorted().filter {
@@ -58,7 +58,10 @@ struct FirewalldServices: Equatable {
         }
         var result = open.map { rule(Priority.felt, $0 + "accept") }
         if !isInTrusted { result += copies(of: trusted, from: Priority.copiesOfTrusted) }
-        result += (cluster.map { $0 + "service name=\"ssh\" " } + allowed).map { rule(Priority.allowed, $0 + "accept") }
+        // The owner's refusals in `trusted` come first, for this machine's containers too.
+        let own = [rules.ownSubnet?.asSource].compactMap(\.self)
+        let ssh = cluster.map { $0 + "service name=\"ssh\" " }
+        result += (own + ssh + allowed).map { rule(Priority.allowed, $0 + "accept") }
         result += copies(of: uplink, from: Priority.copiesOfUplink)
         return result + cluster.map { rule(Priority.last, $0 + (uplink.target == "ACCEPT" ? "accept" : "reject")) }
     }

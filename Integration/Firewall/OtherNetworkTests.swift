@@ -100,6 +100,19 @@ extension Integration {
             #expect(rest.contains("--allow-from 172.18.1.0/24 --allow-from fd18:1::/64 --allow-from 172.18.2.0/24"))
         }
 
+        @Test func `another network cannot call the machine in a peer's name`() async throws {
+            let lab = try Lab(nodes: 2)
+            try await lab.joinByToken(.vxlan)
+            let (node, far) = (lab.nodes[0], lab.nodes[1].pods[0])
+            let (other, own) = (try node.addNetwork(1), "\(try node.subnetEnv().gateway)")
+            try other.ip("addr add \(far.address)/32 dev lo")
+            let letters = [
+                other.letter("honest", to: own), other.letter("forged", to: own, from: far.address),
+                far.namespace.letter("peer", to: own),
+            ]
+            try await expect(["honest", "peer"], of: letters, at: [try await lab.mailbox(in: node.namespace)])
+        }
+
         @Test func `another network cannot write the machine's VXLAN packets`() async throws {
             let lab = try Lab(nodes: 2)
             let (node, peer) = (lab.nodes[0], lab.nodes[1])
@@ -242,6 +255,13 @@ extension Integration {
             var watcher = try runtime.watchNames()
             try await expect(["both", "bound"], of: [letter("both"), bound])
             #expect(try node.droppedWarning() == "")
+            var other = try letter("both")
+            other.text = "other"
+            other.source = "172.19.0.9"
+            let viaFelt = "\(far.address) via \(try node.subnetEnv().gateway)"
+            _ = try runtime.run(in: "both", ["sh", "-c", "ip route add \(viaFelt)"])
+            try await expect(["other"], of: [other])
+            _ = try runtime.run(in: "both", ["sh", "-c", "ip route del \(viaFelt)"])
             try await expect([], of: [letter("web")])
             let network = kind == .docker ? "172.17.0.0/16" : "10.88.0.0/16"
             try await node.waitForWarning(with: "feltd up --allow-from \(network)")

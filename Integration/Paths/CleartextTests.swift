@@ -1,3 +1,4 @@
+internal import Addressing
 internal import Glibc
 internal import TestNeeds
 import Testing
@@ -33,6 +34,25 @@ import Testing
         one.options.extra = ["--require-encryption"]
         try await one.restart()
         try await lab.expectEncrypted(from: other, to: one)
+    }
+
+    @Test func `public machines that have switched send no cleartext after a boot, until one names VXLAN`()
+        async throws
+    {
+        let (lab, one, other) = try await publicPair()
+        for node in lab.nodes { try await node.restart(naming: nil) }
+        try await waitRouted(one, other, over: "flannel-wg")
+        try await waitUntil("the switch is stored", one.namespace.shell("cat \(one.stateFolder)/paths; true").output) {
+            $0.contains("wireguard")
+        }
+        for node in lab.nodes { try node.loseKernel() }
+        try await one.bringUp()
+        #expect(try !lab.isReadable(from: one, to: other), "while the peer is off")
+        try await other.bringUp()
+        try await lab.expectUnreadable(from: one, to: other)
+
+        try await other.restart(naming: .vxlan)
+        try await lab.waitExposed(from: one, to: other)
     }
 
     @Test(arguments: [
@@ -145,5 +165,49 @@ import Testing
         try node.stop()
         try node.leasectl.must("cleanup")
         try await lab.waitReadable(from: node, to: peer)
+    }
+
+    @Test func `an uplink that comes into a peer's subnet gets no container's packets, and still reaches the machine`()
+        async throws
+    {
+        let lab = try Lab(nodes: 2)
+        let (node, peer, stranger) = (lab.nodes[0], lab.nodes[1], try lab.addHost())
+        try await node.setUp(nil)
+        try await peer.setUp(joining: node)
+        try await lab.expectEncrypted(from: node, to: peer)
+        let subnet = try peer.subnetEnv().subnet
+        let address = "\(subnet.base.advanced(by: 50))"
+        try stranger.ip("addr add \(peer.pods[0].address)/24 dev eth0")
+        // The longer prefix wins over the route into the tunnel.
+        try node.namespace.ip("addr add \(address)/25 dev eth0")
+        try stranger.run("ping", "-n", "-c", "1", "-w", "20", address)
+        #expect(try !lab.isReadable(from: node, to: peer))
+    }
+
+    @Test func `while feltd waits for an address, the rules of the boot return after a flush`() async throws {
+        let lab = try Lab(nodes: 1)
+        let node = lab.nodes[0]
+        try await node.setUp(nil)
+        try node.loseKernel()
+        try node.namespace.ip("addr flush dev eth0")
+        try node.start()
+        for _ in 0..<2 {
+            try await waitUntil("the rules are loaded", node.namespace.run("nft", "list ruleset").output) {
+                $0.contains("chain leaving")
+            }
+            try node.namespace.run("nft", "flush ruleset")
+        }
+    }
+
+    @Test func `with --backend wireguard a routed host in an unused part of the range still gets answers`()
+        async throws
+    {
+        let lab = try Lab(nodes: 1)
+        let (node, router) = (lab.nodes[0], try lab.addHost("router"))
+        try node.namespace.ip("route replace default via 192.168.50.200")
+        try await node.setUp(.wireGuard, flags: ["--subnet", "10.244.1.0/24"])
+        try router.ip("addr add 10.244.200.5/32 dev lo")
+        try router.run("ping", "-n", "-c", "1", "-w", "20", "-I", "10.244.200.5", node.address)
+        #expect(try !node.pods[0].ping("10.244.200.5", limit: 1).succeeded)
     }
 }

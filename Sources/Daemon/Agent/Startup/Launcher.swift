@@ -169,7 +169,10 @@ package struct Launcher: Sendable {
         let bridges = TrustedBridges()
         let bootRules = BootRules(path: StateDirectory(configuration.stateDirectory)[.bootRules])
         func pause() async {
-            await Threads.run { bridges.update(in: bootRules.read()) }
+            await Threads.run {
+                bootRules.restoreIfLost()
+                bridges.update(in: bootRules.read())
+            }
             try? await Task.sleep(for: .milliseconds(500))
         }
         while true {

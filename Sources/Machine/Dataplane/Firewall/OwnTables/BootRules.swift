@@ -26,6 +26,13 @@ package struct BootRules: Sendable {
 
     package func read() -> Saved { Saved(text: String(decoding: (try? Files.read(path)) ?? [], as: UTF8.self)) }
 
+    /// Loads the file again if another program has removed its tables, as `nft flush ruleset` does.
+    package func restoreIfLost() {
+        let saved = read()
+        guard !saved.text.isEmpty, saved.tables.isEmpty else { return }
+        _ = try? FirewallCommand.run(["nft", "-f", "-"], saved.text)
+    }
+
     /// - Parameter script: empty to remove the file.
     mutating func keep(_ script: String) throws(FirewallError) {
         guard script != text else { return }

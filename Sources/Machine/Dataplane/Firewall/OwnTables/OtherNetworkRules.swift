@@ -19,16 +19,24 @@ struct OtherNetworkRules {
     private var ip: String { network.family.keyword }
     private var isContainer: String { "\(ip) saddr @\(MemberSets.Name.containers.rawValue)" }
 
-    /// The rule for prerouting that finds a bridge's connections to other machines in the name of another network.
-    var findingForgeries: String {
-        let isForPeer = "\(ip) daddr \(network)" + filter.own.map { " \(ip) daddr \($0.quickMatch("!="))" }.joined()
-        return "\(isForPeer) ct state new \(TrustedBridges.isInput) \(PacketFilter.lacksRouteBack) jump misrouted"
+    /// The rules for prerouting that find a bridge's connections in the name of another network: those to other machines,
+    /// and those to this machine in a peer's name. A published port would send its answers to that peer as the machine's.
+    var findingForgeries: [String] {
+        func isPeer(_ side: String) -> String {
+            "\(ip) \(side) \(network)" + filter.own.map { " \(ip) \(side) \($0.quickMatch("!="))" }.joined()
+        }
+        let isForged = "\(TrustedBridges.isInput) \(PacketFilter.lacksRouteBack)"
+        return [
+            "\(isPeer("daddr")) ct state new \(isForged) jump misrouted",
+            "ct state new \(isPeer("saddr")) \(isForged) fib daddr type local jump confine",
+        ]
     }
 
     var chains: [TableContents.Chain] {
         let entry = "\(ip) saddr != \(network) \(TrustedBridges.isInput) jump other_network"
-        // A container may bind to its address in the cluster, and still send by its default route.
-        let bound = filter.own.map { "\(ip) saddr \($0) \(isContainer) return" }
+        // A container may bind to either of its addresses, and still send by its default route.
+        let senders = filter.own.map { "\(ip) saddr \($0)" } + interfaces.ownBridges.map { "iifname \($0.asInterface)" }
+        let bound = senders.map { "\($0) \(isContainer) return" }
         return [
             Chain(name: "forwarded", hook: "filter hook forward priority filter - 11", rules: stacked + [entry]),
             Chain(name: "other_network", rules: selecting),

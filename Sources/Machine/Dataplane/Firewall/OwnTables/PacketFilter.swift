@@ -207,7 +207,7 @@ package struct PacketFilter: Hashable, Sendable {
     private func arriving(_ interfaces: Interfaces) -> [Chain] {
         var all: [String] = []
         if admitsOnlyMembers {
-            all.append(OtherNetworkRules(filter: self, interfaces: interfaces).findingForgeries)
+            all += OtherNetworkRules(filter: self, interfaces: interfaces).findingForgeries
             all += vxlan.flatMap { isFrame in allowed.map { "\(isFrame) \(ip) saddr \($0) jump allowed_frames" } }
         }
         all += shortcuts(interfaces) + ingress.acceptingFlannelsPackets(interfaces)
@@ -364,6 +364,8 @@ package struct PacketFilter: Hashable, Sendable {
         rules += allowed.filter { $0.overlaps(network) }.map { block in
             "\(ip) daddr \(block.prefixLength < network.prefixLength ? network : block) accept"
         }
+        // A host with an address in an unused part of the range may call the machine, for example with SSH.
+        if !ingress.isAutomatic { rules.append("\(ip) saddr != \(network) ct direction reply accept") }
         // With br_netfilter, the packets between other members pass this hook if a bridge of this machine connects them.
         return rules + own.map { "\(ip) saddr \(network) \(ip) saddr != \($0) accept" }
     }
@@ -374,7 +376,14 @@ package struct PacketFilter: Hashable, Sendable {
         var rules = ["\(ip) daddr != \(network) accept"]
         if guardsExits, !ingress.refusesCleartext { rules += plainExits }
         rules += (devices + ["\"lo\""]).map { "oifname \($0) accept" }
-        rules += interfaces.overlaps.map { "oifname \($0.name.asInterface) \(ip) daddr \($0.lan) accept" }
+        for overlap in interfaces.overlaps {
+            // Any DHCP server can put an uplink into a member's subnet. The machine must stay reachable there, but what
+            // containers send to each other must not follow.
+            let isGuarded = ingress.refusesCleartext && interfaces.uplinks.contains(overlap.name)
+            rules += (isGuarded ? ["meta iif 0 ", "ct status dnat ct direction reply "] : [""]).map {
+                "oifname \(overlap.name.asInterface) \(ip) daddr \(overlap.lan) \($0)accept"
+            }
+        }
         if !interfaces.uplinkBridges.isEmpty { rules += interfaces.skippingBridged }
         rules += interfaces.uplinks.map { "oifname \($0.asInterface) \(Drop.cleartext.verdict)" }
         rules += own.map { "\(ip) daddr \($0.quickMatch()) accept" } + ["\(TrustedBridges.isOutput) accept"]

@@ -223,6 +223,24 @@ extension Integration {
             #expect(notes.contains { $0.contains("no machine enforces the rules") })
         }
 
+        @Test(arguments: [[], ["--no-names"]])
+        func `with alloc, the image's confinement ends when feltd runs`(flags: [String]) async throws {
+            let lab = try Lab(nodes: 1)
+            let machine = lab.nodes[0].namespace
+            try machine.run(
+                "nft",
+                "table ip felt { chain out { type filter hook postrouting priority 0; ip daddr 10.244.0.0/16 drop; }; }"
+            )
+            lab.configure {
+                $0.backend = nil
+                $0.extra = ["--backend", "alloc"] + flags
+            }
+            try await lab.nodes.bringUp()
+            try await waitUntil("the table is gone", machine.run("nft", "list tables").lines) {
+                !$0.contains("table ip felt")
+            }
+        }
+
         @Test func `lifting the rules reopens a machine that has lost nft`() async throws {
             let company = try await Company()
             try await company.enable()

@@ -46,14 +46,17 @@ update_file() { # path
 # a boot, the file is missing as well.
 mirror() { # file, copy, filter
     local event
-    while read -r event; do
-        if [ -s "$1" ]; then
-            "${@:3}" <"$1" | update_file "$2" || echo "Cannot write $2" >&2
-        elif [ "$event" = "${1%/*}/ DELETE ${1##*/}" ]; then
-            rm -f "$2"
-        fi
-    done < <(watch_files moved_to,delete --include "/(${1##*/}|${2##*/})\$" "${1%/*}" "${2%/*}")
-    fail 1 "cannot watch $1"
+    # The watch fails if the host's inotify instances are used up. Its error is a line too, so each attempt makes a copy.
+    while :; do
+        while read -r event; do
+            if [ -s "$1" ]; then
+                "${@:3}" <"$1" | update_file "$2" || echo "Cannot write $2" >&2
+            elif [ "$event" = "${1%/*}/ DELETE ${1##*/}" ]; then
+                rm -f "$2"
+            fi
+        done < <(watch_files moved_to,delete --include "/(${1##*/}|${2##*/})\$" "${1%/*}" "${2%/*}")
+        sleep 2
+    done
 }
 
 # Saves the subnet for felt-guard, until the container ends. The subshell keeps the watcher from becoming a child of feltd.

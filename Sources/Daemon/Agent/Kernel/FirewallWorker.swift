@@ -58,7 +58,8 @@ actor FirewallWorker {
         withRole.ipv6?.follow(&role)
         let outcome = Result { () throws(FirewallError) in
             plan.hasOnlyNames
-                ? false : try driver.keep(withRole, leavesUntracking: plan.names != nil && !namesHaveFailed)
+                ? try driver.liftConfinement()
+                : try driver.keep(withRole, leavesUntracking: plan.names != nil && !namesHaveFailed)
         }
         var report = FirewallReport(plan, outcome)
         report.guardedGuests = driver.guardedGuests

@@ -78,6 +78,19 @@ package struct FirewallDriver {
         }.get()
     }
 
+    /// Removes the tables with which the image confines containers at a boot. They name no network. `keep` replaces them,
+    /// so only a machine without rules of its own needs this.
+    /// - Returns: whether there were any.
+    package func liftConfinement() throws(FirewallError) -> Bool {
+        var isChanged = false
+        for family in IPFamily.allCases where RulesTable.names(family).contains(instance.table) {
+            guard let listing = try TableListing.read(instance.table, family), listing.network == nil else { continue }
+            try listing.removeTable()
+            isChanged = true
+        }
+        return isChanged
+    }
+
     private mutating func check(_ plan: FirewallPlan) throws(FirewallError) -> Bool {
         note = nil
         skippedRule = nil

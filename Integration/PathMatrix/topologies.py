@@ -209,6 +209,7 @@ TOPOLOGIES = {
     "wg-neighbours": Topology("wireguard", neighbours, "lan"),
     "wg-symmetric": Topology("wireguard", partial(sites, kind="symmetric"), "relayed"),
     "wg-strained-relay": Topology("wireguard", partial(sites, kind="symmetric"), "relayed", trial=trials.strained_relay),
+    "wg-busy-uplink": Topology("wireguard", sites, "direct", trial=trials.busy_uplink),
     "wg-cloud": Topology("wireguard", cloud, "direct"),
     "wg-cloud-relay": Topology("wireguard", partial(cloud, kind="symmetric"), "relayed"),
     "wg-double-nat": Topology("wireguard", carrier, "relayed"),

@@ -525,3 +525,49 @@ def strained_relay(world: World) -> None:
     assert ask(relay.socket, "status")["gossip"]["sendsWithoutRoom"] > 0, "the flood has not filled the card"
     queue("delete dev eth0 root")
     assert "unreachable" not in log.read_text()[start:], "the relay has missed a machine"
+
+
+def busy_uplink(world: World) -> None:
+    """An upload fills the long queue of a slow card without ARP, such as an LTE stick. Its path stays direct."""
+    _, one, other = world.machines
+    assert one.router
+    for host, card, peer, peers_card, address in (
+        (one, "eth0", one.router, "lan", f"{one.network}.1"),
+        (one.router, "lan", one, "eth0", one.address),
+    ):
+        mac = run("ip", "-n", peer.space, "-brief", "link", "show", peers_card).split()[2]
+        host.ip(f"neigh replace {address} lladdr {mac} dev {card} nud permanent")
+
+    def queue(line: str) -> None:
+        run(*one.prefix, "tc", "qdisc", *line.split())
+
+    def detour() -> str:
+        path = one.paths().get(other.name)
+        return "" if path == "direct" else f"the upload's path is {path}"
+
+    def upload() -> None:
+        with suppress(OSError):
+            while True:
+                sender.sendall(bytes(1 << 16))
+
+    def download() -> None:
+        with suppress(OSError):
+            while receiver.recv(1 << 16):
+                pass
+
+    with other.container.inside(lambda: socket.create_server(("", 9))) as server:
+        sender = one.container.inside(lambda: socket.create_connection((other.container_address, 9)))
+        receiver, _address = server.accept()
+    queue("add dev eth0 root handle 1: tbf rate 1mbit burst 3000 limit 10mb")
+    queue("replace dev eth0 parent 1:1 pfifo_fast")
+    with sender, receiver:
+        for work in (upload, download):
+            threading.Thread(target=work, daemon=True).start()
+        try:
+            stays(detour, 240)
+        finally:
+            for end in (sender, receiver):
+                end.shutdown(socket.SHUT_RDWR)
+    queue("delete dev eth0 root")
+    one.ip("neigh flush nud permanent dev eth0")
+    one.router.ip("neigh flush nud permanent dev lan")

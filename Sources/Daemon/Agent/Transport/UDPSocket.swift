@@ -30,8 +30,6 @@ package final class UDPSocket: Sendable {
     static let maxDatagramBytes = 1_500
     /// The most errors that are read, or skipped, at once.
     private static let maxErrors = 64
-    /// TC_PRIO_INTERACTIVE (linux/pkt_sched.h).
-    private static let interactivePriority: Int32 = 6
 
     /// - Parameter prepare: sets options before the socket is bound.
     package init(binding endpoint: Endpoint, for use: Use = .gossip, prepare: (Int32) -> Void = { _ in })
@@ -44,6 +42,7 @@ package final class UDPSocket: Sendable {
             close(descriptor)
             return SocketError(endpoint: endpoint, code: code)
         }
+        // Gossip gets no priority. Its round trips set the probes' timeouts, so it must wait in the same queues.
         // Make room for a burst of answers.
         Socket.setReceiveBuffer(descriptor, bytes: Self.receiveBuffer)
         // Allow fragments and do not set DF: gossip must get through even if a tunnel reduces the path's MTU.
@@ -53,8 +52,6 @@ package final class UDPSocket: Sendable {
             // ICMP errors go to the error queue, with the destination that they concern (ip(7)).
             for option in [IP_RECVERR, IP_PKTINFO] { Socket.set(descriptor, IPPROTO_IP, option, 1) }
             for option in [IPV6_RECVERR, IPV6_RECVPKTINFO] { Socket.set(descriptor, IPPROTO_IPV6, option, 1) }
-            // In the kernel's default queue, gossip passes the frames that wait for a slow card (tc-pfifo_fast(8)).
-            Socket.set(descriptor, SOL_SOCKET, SO_PRIORITY, Self.interactivePriority)
         }
         prepare(descriptor)
         guard SocketAddress(endpoint).withPointer({ bind(descriptor, $0, $1) }) == 0 else { throw fail(errno) }

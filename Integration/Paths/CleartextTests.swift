@@ -45,6 +45,8 @@ import Testing
         try await waitUntil("the switch is stored", one.namespace.shell("cat \(one.stateFolder)/paths; true").output) {
             $0.contains("wireguard")
         }
+        // Peers' records are stored within two seconds.
+        try await Task.sleep(for: .seconds(3))
         for node in lab.nodes { try node.loseKernel() }
         try await one.bringUp()
         #expect(try !lab.isReadable(from: one, to: other), "while the peer is off")
@@ -167,7 +169,8 @@ import Testing
         try await lab.waitReadable(from: node, to: peer)
     }
 
-    @Test func `an uplink that comes into a peer's subnet gets no container's packets, and still reaches the machine`()
+    @Test(arguments: ["eth0", "eth1"])
+    func `a card that comes into a peer's subnet gets no container's packets, but the machine's`(card: String)
         async throws
     {
         let lab = try Lab(nodes: 2)
@@ -179,7 +182,10 @@ import Testing
         let address = "\(subnet.base.advanced(by: 50))"
         try stranger.ip("addr add \(peer.pods[0].address)/24 dev eth0")
         // The longer prefix wins over the route into the tunnel.
-        try node.namespace.ip("addr add \(address)/25 dev eth0")
+        if card == "eth1" {
+            try lab.fabric.ip("link add second up master br0 type veth peer name eth1 netns \(node.namespace)")
+        }
+        try node.namespace.ip("link set \(card) up", "addr add \(address)/25 dev \(card)")
         try stranger.run("ping", "-n", "-c", "1", "-w", "20", address)
         #expect(try !lab.isReadable(from: node, to: peer))
     }

@@ -377,10 +377,10 @@ package struct PacketFilter: Hashable, Sendable {
         if guardsExits, !ingress.refusesCleartext { rules += plainExits }
         rules += (devices + ["\"lo\""]).map { "oifname \($0) accept" }
         for overlap in interfaces.overlaps {
-            // Any DHCP server can put an uplink into a member's subnet. The machine must stay reachable there, but what
+            // Any DHCP server can put a card into a member's subnet. The machine must stay reachable there, but what
             // containers send to each other must not follow.
-            let isGuarded = ingress.refusesCleartext && interfaces.uplinks.contains(overlap.name)
-            rules += (isGuarded ? ["meta iif 0 ", "ct status dnat ct direction reply "] : [""]).map {
+            let conditions = ["\(ip) saddr != \(network) ", "meta iif 0 ", "ct status dnat ct direction reply "]
+            rules += (ingress.refusesCleartext ? conditions : [""]).map {
                 "oifname \(overlap.name.asInterface) \(ip) daddr \(overlap.lan) \($0)accept"
             }
         }

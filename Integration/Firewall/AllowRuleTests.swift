@@ -229,7 +229,12 @@ extension Integration {
             let machine = lab.nodes[0].namespace
             try machine.run(
                 "nft",
-                "table ip felt { chain out { type filter hook postrouting priority 0; ip daddr 10.244.0.0/16 drop; }; }"
+                """
+                table ip felt {
+                    chain arriving { type filter hook prerouting priority 0; }
+                    chain leaving { type filter hook postrouting priority 0; ip daddr 10.244.0.0/16 drop; }
+                }
+                """
             )
             lab.configure {
                 $0.backend = nil

@@ -125,12 +125,6 @@ extension Integration {
             try await server.expect([7_000], from: pods[1])
             try await server.expect([], from: pods[2])
 
-            // A saved copy would name the owner's service, and firewalld would fail once that is deleted.
-            try server.run("firewall-cmd --runtime-to-permanent")
-            try await waitUntil("no copy is saved", server.run("firewall-cmd --permanent --info-zone=via-felt")) {
-                !$0.contains("priority=\"84")
-            }
-
             try server.run("firewall-cmd --runtime-to-permanent")
             try hq.stop()
             try server.run("leasectl cleanup")
@@ -174,6 +168,14 @@ extension Integration {
                 try await server.waitUntil(prints: device, "firewall-cmd --zone=via-felt --list-interfaces")
             }
             try await expectBoth()
+
+            // A saved copy may name the owner's service, and firewalld would fail once that is deleted.
+            try server.run("firewall-cmd --runtime-to-permanent")
+            try await waitUntil(
+                "no copy is saved", server.run("firewall-cmd --permanent --zone=via-felt --list-rich-rules")
+            ) {
+                !$0.contains("10.244.")
+            }
 
             try lab.nodes[0].stop()
             try server.run("leasectl cleanup")

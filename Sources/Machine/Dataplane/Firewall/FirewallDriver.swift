@@ -50,9 +50,9 @@ package struct FirewallDriver {
         access = AccessTableDriver(instance: instance, bridges: bridges)
     }
 
-    /// Whether the machine's interfaces or the members need other rules than at the last check. Starts no program.
+    /// Whether the interfaces, the members or firewalld's files have changed since the last check. Starts no program.
     package var isOutdated: Bool {
-        if members.hasOutdatedList { return true }
+        if members.hasOutdatedList || firewalld.values.contains(where: \.hasNewSave) { return true }
         return checked.values.contains { plan, interfaces in
             (try? Interfaces(for: plan, beside: Array(interfaces.networks.dropFirst()))) != interfaces
         }
@@ -84,7 +84,9 @@ package struct FirewallDriver {
     package func liftConfinement() throws(FirewallError) -> Bool {
         var isChanged = false
         for family in IPFamily.allCases where RulesTable.names(family).contains(instance.table) {
-            guard let listing = try TableListing.read(instance.table, family), listing.network == nil else { continue }
+            guard let listing = try TableListing.read(instance.table, family), listing.network == nil,
+                listing.chains.map(\.name).sorted() == ["arriving", "leaving"]
+            else { continue }
             try listing.removeTable()
             isChanged = true
         }

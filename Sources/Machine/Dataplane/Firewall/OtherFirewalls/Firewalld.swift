@@ -269,6 +269,8 @@ struct FirewalldDriver {
     /// When the own zone was last saved. --runtime-to-permanent changes nothing else that feltd could notice.
     private var savedAt: Int?
 
+    var hasNewSave: Bool { Self.lastSave() != savedAt }
+
     /// - Returns: whether anything was changed.
     mutating func keep(_ plan: FirewallPlan, on interfaces: Interfaces) throws(FirewallError) -> Bool {
         let services = FirewalldServices(plan.runtimes, access: plan.access?.plan)

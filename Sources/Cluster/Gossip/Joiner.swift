@@ -337,8 +337,9 @@ struct Joiner: Sendable {
     /// Whether a member of a VXLAN cluster may still answer. Once two machines have chosen encryption, they keep it, and
     /// would reach none of that cluster's containers.
     private func awaitsOtherSeeds(_ now: Instant) -> Bool {
-        now - startedAt < Self.headStart && withDefaultBackend(offer.settings).isEncrypted
-            && seeds.contains { $0 != own && !newSeeds.contains($0) }
+        guard now - startedAt < Self.headStart, withDefaultBackend(offer.settings).isEncrypted else { return false }
+        // There are no addresses with --discover, or until the seeds' names have resolved.
+        return seeds.isEmpty ? hasSeeds : seeds.contains { $0 != own && !newSeeds.contains($0) }
     }
 
     private func follow(_ theirs: SettingsOffer) -> Agreement {

@@ -23,6 +23,8 @@ package struct NetworkPlan: Hashable, Sendable {
         var ipv6Tunnel: Path?
         /// See `PeerEvidence`.
         var keepalive: UInt16?
+        /// Whether the peer gets WireGuard even before a handshake.
+        var needsNoHandshake = false
 
         /// Whether both nodes have --backend auto, and share a link.
         package var isOnSameLink: Bool { pairing == .sameLink }
@@ -160,6 +162,7 @@ package struct NetworkPlan: Hashable, Sendable {
                 nodeID: lease.nodeID, subnet: lease.subnet, prefixes: lease.prefixes, pairing: lease.pairing,
                 path: .failure(obstacle ?? unserved(lease)))
             peer.keepalive = lease.keepalive
+            peer.needsNoHandshake = lease.path?.isOnDemand == true || !hasCommonFamily(lease)
             if obstacle == nil { choosePath(of: &peer, lease, among: &usable, evidence) }
             if case .success(var path) = peer.path {
                 holders[lease.subnet.base] = lease.nodeID
@@ -196,11 +199,12 @@ package struct NetworkPlan: Hashable, Sendable {
 
     package func peers(in scope: PeerScope) -> [Peer] { scope.nodes.map(peers.only) ?? peers }
 
-    /// Whether WireGuard carries a peer's packets in place of the cluster's own backend. Nil if nothing carries them.
+    /// Whether WireGuard carries a peer's packets in place of the cluster's own backend. Nil if nothing carries them, or
+    /// if the path does not show that WireGuard works.
     package func replacesCleartext(for peer: Peer) -> Bool? {
-        let hasChoice =
-            peer.pairing == .fixed && !configuration.requiresEncryption && configuration.settings.backend != .wireGuard
-        return (try? peer.path.get()).map { hasChoice && $0.isEncrypted }
+        guard let path = try? peer.path.get(), !(path.isEncrypted && peer.needsNoHandshake) else { return nil }
+        let hasCleartext = !configuration.requiresEncryption && configuration.settings.backend != .wireGuard
+        return hasCleartext && peer.pairing == .fixed && path.isEncrypted
     }
 
     private mutating func summarisePeers() {

@@ -122,7 +122,6 @@ extension Integration {
             let lab = try Lab(nodes: 2)
             let (shop, hq) = (lab.nodes[0], lab.nodes[1])
             try lab.moveBehindRouter(shop)
-            try lab.fabric.ip("addr add 192.168.50.254/24 dev br0")
             lab.configure { $0.join = [hq.address] }
             try await [hq, shop].bringUp()
             let db = try hq.publish("db")

@@ -555,6 +555,7 @@ def busy_uplink(world: World) -> None:
             while receiver.recv(1 << 16):
                 pass
 
+    wait_for(detour, 20)
     with other.container.inside(lambda: socket.create_server(("", 9))) as server:
         sender = one.container.inside(lambda: socket.create_connection((other.container_address, 9)))
         receiver, _address = server.accept()

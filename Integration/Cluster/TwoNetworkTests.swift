@@ -161,6 +161,17 @@ extension Integration {
             #expect(try node.namespace.ip("route show proto 70").output == "")
         }
 
+        @Test func `a member that starts in a LAN that overlaps the cluster's network goes on`() async throws {
+            let lab = try await Lab.cluster(nodes: 2)
+            let (node, pods) = (lab.nodes[0], try lab.nodes.map { try $0.addPod() })
+            let taken = try lab.nodes.map { "\(try $0.subnetEnv().subnet)" }
+            let lan = try #require((1...3).first { !taken.contains("10.244.\($0).0/24") })
+            try node.stop()
+            try node.namespace.ip("addr add 10.244.\(lan).9/24 dev eth0")
+            try await node.bringUp()
+            try await pods[0].exchanges(with: pods[1])
+        }
+
         @Test func `a machine that is set up for another network keeps nothing of the old one`() async throws {
             let lab = try Lab(nodes: 1)
             let node = lab.nodes[0]

@@ -45,6 +45,8 @@ package struct Node: Sendable {
     private var unverified: [NodeID: RecordVersion]
     /// The ticket of the operator's change of the roster that waits for the disk.
     private var rosterProposal: UInt64?
+    /// Whether the node had its cluster's settings at the start.
+    private let wasMember: Bool
     private var auditsAt: Instant?
     private var reservesAt: Instant?
     /// The steps that a stop has yet to begin. Nil while the node runs.
@@ -73,6 +75,7 @@ package struct Node: Sendable {
         self.now = now
         self.unverified = unverified
         writeProblem = start.writeProblem
+        wasMember = offer.agreed
         gossip = start.makeGossip(setup, offer: offer, paths: left.paths, signer: signer, seed: random.next())
         commands = CommandRunner(seed: random.next())
         self.setup = setup
@@ -386,7 +389,7 @@ package struct Node: Sendable {
         if let failure = setup.configuration.objection(to: settings) {
             effects.append(.end(.failed(failure)))
         } else {
-            effects.append(.checkConflicts(settings, routing.reconciler.underlay))
+            effects.append(.checkConflicts(settings, routing.reconciler.underlay, isMember: wasMember))
         }
         showKeys()
         // Stored peers that stay silent never change, but may lack a key.

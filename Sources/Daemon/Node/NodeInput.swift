@@ -116,7 +116,8 @@ extension Node {
         // The kernel
         case machine(Routing.MachineEffect)
         /// Give `settingsFit`, or end feltd if another network or program has what these settings need.
-        case checkConflicts(NetworkSettings, Underlay)
+        /// - Parameter isMember: whether the cluster ran on this machine before the start.
+        case checkConflicts(NetworkSettings, Underlay, isMember: Bool)
         /// Apply the goal, and give `Reconciler.Input.reconciled`.
         indirect case reconcile(Reconciliation)
         /// Apply the goal with which the kernel keeps the routers' mappings open while feltd is stopped.

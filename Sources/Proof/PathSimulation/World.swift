@@ -318,7 +318,7 @@ final class World {
         case .readKeyFile: return .keyFile(nil)
 
         case .machine(let effect): return carryOut(effect, on: machine, process).map { .routing($0) }
-        case .checkConflicts(let settings, _): answer(.settingsFit(settings))
+        case .checkConflicts(let settings, _, _): answer(.settingsFit(settings))
         case .reconcile(let work): post(.reconcile(work.goal, isHandOver: false), to: machine, after: .milliseconds(1))
         case .handOver(let work): post(.reconcile(work.goal, isHandOver: true), to: machine, after: .milliseconds(1))
         case .keepRules(let plan, _):

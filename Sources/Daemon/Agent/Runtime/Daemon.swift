@@ -226,9 +226,9 @@ actor Daemon {
         case .eraseInvitation(let token): Threads.start { ServiceFiles().eraseInPlace(token) }
 
         case .machine(let effect): carryOut(effect)
-        case .checkConflicts(let settings, let underlay):
+        case .checkConflicts(let settings, let underlay, let isMember):
             Task {
-                let conflict = await context.conflict(of: settings, isMember: false, underlay: underlay)
+                let conflict = await context.conflict(of: settings, isMember: isMember, underlay: underlay)
                 if let conflict { finish(.node(.failed(conflict))) } else { feed(.settingsFit(settings)) }
             }
         case .reconcile(let reconciliation): reconcile(reconciliation)

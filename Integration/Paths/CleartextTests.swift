@@ -190,6 +190,46 @@ import Testing
         #expect(try !lab.isReadable(from: node, to: peer))
     }
 
+    @Test func `a host on the LAN cannot send errors about a connection within the cluster`() async throws {
+        let lab = try Lab(nodes: 2)
+        let (node, peer, stranger) = (lab.nodes[0], lab.nodes[1], try lab.addHost())
+        try await node.setUp(nil)
+        try await peer.setUp(joining: node)
+        let (near, far) = (node.pods[0], peer.pods[0])
+        try await near.exchanges(with: far)
+        try stranger.ip("route add \(near.address) via \(node.address)")
+        // "Fragmentation needed" with an MTU of 600, about a datagram from port 7100 to port 7000.
+        let forgery = #"""
+            import socket, struct, sys
+            near, far = map(socket.inet_aton, sys.argv[1:])
+            quoted = struct.pack("!HHIBBH4s4s4H", 0x4500, 28, 0, 64, 17, 0, near, far, 7100, 7000, 8, 0)
+            total = sum(struct.unpack("!14H", quoted)) + 0x0304 + 600
+            error = struct.pack("!4H", 0x0304, 0xFFFF - total % 0xFFFF, 0, 600) + quoted
+            socket.socket(socket.AF_INET, socket.SOCK_RAW, socket.IPPROTO_ICMP).sendto(error, (sys.argv[1], 0))
+            """#
+        let flow = try BackgroundProcess(
+            near.namespace.inside([
+                "socat", "-u", "SYSTEM:while echo; do sleep 0.1; done", "UDP4-SENDTO:\(far.address):7000,bind=:7100",
+            ]),
+            log: "\(lab.folder)/flow")
+        func isNarrowed() throws -> Bool {
+            try stranger.run("python3", "-c", forgery, near.address, far.address)
+            return try near.namespace.ip("route get \(far.address)").output.contains("mtu 600")
+        }
+        try await waitUntil(
+            "the flow is tracked", node.namespace.run("conntrack", "-L", "-p", "udp", "--sport", "7100").lines
+        ) {
+            !$0.isEmpty
+        }
+        #expect(try !isNarrowed())
+
+        // The control.
+        try node.stop(SIGKILL)
+        try node.namespace.run("nft", "flush ruleset")
+        try await waitUntil("the error arrives without the filter", isNarrowed()) { $0 }
+        try flow.stop(SIGKILL)
+    }
+
     @Test func `while feltd waits for an address, the rules of the boot return after a flush`() async throws {
         let lab = try Lab(nodes: 1)
         let node = lab.nodes[0]

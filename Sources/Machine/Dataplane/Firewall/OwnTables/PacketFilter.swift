@@ -255,9 +255,19 @@ package struct PacketFilter: Hashable, Sendable {
         return [
             Chain(name: "arriving", hook: ConnectionCounters.trackedHook, rules: all),
             Chain(name: "untunnelled", rules: direct),
-            Chain(name: "outside", rules: outside(hosts: hosts, answers: Self.answers, refusal: \.verdict)),
-            Chain(name: "other_bridge", rules: outside(hosts: hosts, answers: routableAnswers) { _ in "goto confine" }),
+            Chain(
+                name: "outside", rules: forgedErrors + outside(hosts: hosts, answers: Self.answers, refusal: \.verdict)),
+            Chain(
+                name: "other_bridge",
+                rules: forgedErrors + outside(hosts: hosts, answers: routableAnswers) { _ in "goto confine" }),
         ]
+    }
+
+    /// No router sees a connection within an encrypted cluster, so an ICMP error about one is forged. As a jump, the
+    /// fallback may leave this out.
+    private var forgedErrors: [String] {
+        guard ingress.refusesCleartext, admitsOnlyMembers else { return [] }
+        return ["ct state related ct original \(ip) saddr \(network) ct original \(ip) daddr \(network) jump confine"]
     }
 
     /// Lets a refused packet cross its bridge, and go nowhere else. Its destination must not be translated, because

@@ -188,6 +188,38 @@ struct NameTimerTests {
         #expect(answer == [moved])
     }
 
+    @Test func `after a boot, the LAN's resolver gets no query for Felt's names, unless they are turned off`()
+        async throws
+    {
+        let lab = try Lab(nodes: 1)
+        let node = lab.nodes[0]
+        try await node.setUp(nil)
+        let resolver = try lab.startDNS()
+        try writeText(Lab.resolvConf, to: "\(lab.folder)/resolv.conf", mode: 0o644)
+        func ask(_ name: String) throws -> [String] {
+            let script = #"mount --bind "$0" /etc/resolv.conf && getent ahostsv4 "$1" | cut -d' ' -f1 | uniq"#
+            return try node.namespace.attempt(["sh", "-c", script, "\(lab.folder)/resolv.conf", name]).lines
+        }
+        func serveAndBoot() async throws {
+            let server = try node.serveNames()
+            let db = try node.publish("db")
+            try await waitUntil("db resolves", ask("db.n1.felt.internal")) { $0 == [db] }
+            try server.stop(SIGTERM)
+            try node.stop()
+            try node.namespace.shell("nft flush ruleset; rm -r \(node.runFolder); nft -f \(node.stateFolder)/boot.nft")
+        }
+        for _ in 0..<2 {
+            try await serveAndBoot()
+            #expect(try ask("example.org") == [Lab.outsideAddress], "\(resolver.log)")
+            #expect(try ask("db.n1.felt.internal") == [])
+            try await node.bringUp()
+            #expect(try ask("db.n1.felt.internal") == [], "before the name server has started")
+        }
+        node.options.extra = ["--no-names"]
+        try await node.restart()
+        try await waitUntil("the query passes", ask("db.n1.felt.internal")) { $0 == [Lab.outsideAddress] }
+    }
+
     @Test func `after ten minutes a name passes on, the warning ends, and the disk stays idle`() async throws {
         let services = try await NamedServices(in: Lab.cluster(nodes: 2))
         let (client, other) = (services.client, services.lab.nodes[1])

@@ -19,6 +19,7 @@ actor FirewallWorker {
     private let isCheckQueued = Atomic(false)
     private let instance: Instance
     private let nameFiles: NameFiles
+    private let hasNames: Bool
     /// Whether queries for names are diverted.
     private var diverts = false
     /// Whether the last check could not divert them. Each audit checks again then.
@@ -30,6 +31,7 @@ actor FirewallWorker {
         let (members, stateDirectory) = (MemberSets(), configuration.stateDirectory)
         self.members = members
         instance = configuration.instance
+        hasNames = configuration.hasNames
         nameFiles = NameFiles(runDirectory: configuration.runDirectory)
         ContainerWatch.start(nameFiles, for: members)
         role = IPv6Role(path: StateDirectory(stateDirectory)[.noIPv6Router])
@@ -101,7 +103,10 @@ actor FirewallWorker {
     private func keepNames(of plan: FirewallPlan) throws {
         diverts = false
         guard var names = plan.names else {
-            // An earlier instance ran without --no-names.
+            // An earlier instance ran without --no-names, before the boot or since.
+            if !hasNames, try driver.holdQueriesAtBoot(of: nil) {
+                try NameDiversion.remove(plan.network.v4, of: instance)
+            }
             guard nameFiles.diverted != nil, (try? NameDiversion.remove(nil, of: instance)) != nil else { return }
             unlink(nameFiles.server)
             return
@@ -113,6 +118,8 @@ actor FirewallWorker {
         LastQueryRoute.keep(onlyIfNeeded: !plan.hasOnlyNames)
         try NameFiles.replace(nameFiles.server, with: Array("\(names.suffix) \(names.port)\n".utf8))
         diverts = true
+        // The check of the filters reports a file that cannot be written.
+        _ = try? driver.holdQueriesAtBoot(of: names)
     }
 }
 

@@ -78,6 +78,13 @@ package struct FirewallDriver {
         }.get()
     }
 
+    /// Saves the rules that hold queries back at the next boot.
+    /// - Parameter names: a diversion that the kernel has accepted. Nil if names are off.
+    /// - Returns: whether the saved rules have changed.
+    package mutating func holdQueriesAtBoot(of names: NameDiversion?) throws(FirewallError) -> Bool {
+        try bootRules?.keep(names: names?.bootScript ?? "") ?? false
+    }
+
     /// Removes the tables with which the image confines containers at a boot. They name no network. `keep` replaces them,
     /// so only a machine without rules of its own needs this.
     /// - Returns: whether there were any.

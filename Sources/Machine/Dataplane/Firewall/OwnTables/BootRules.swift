@@ -9,9 +9,10 @@ package struct BootRules: Sendable {
     package struct Saved: Sendable {
         fileprivate let text: String
 
-        /// The file's tables that exist in the kernel.
+        /// The file's filters that exist in the kernel.
         var tables: Set<FirewallTable> {
-            Set(((try? FirewallTable.all()) ?? []).filter { $0.isOwn && text.contains(" \($0.name) {\n") })
+            let own = ((try? FirewallTable.all()) ?? []).filter { $0.isOwn && OwnTable($0) != .names }
+            return Set(own.filter { text.contains(" \($0.name) {\n") })
         }
 
         /// Whether the rules send this interface's packets to a chain for other machines.
@@ -21,6 +22,13 @@ package struct BootRules: Sendable {
     private let path: String
     /// The file's text, empty if there is none. Nil until it is known, so that the disk is asked only after a change.
     private var text: String?
+    /// The filters. Nil until the first check.
+    private var filters: String?
+    /// The part after `namesHeading`. After a boot, the name server starts later than the first check, so this part is
+    /// taken over from the file. Nil until that has been read.
+    private var names: String?
+
+    private static let namesHeading = "# Queries for names\n"
 
     package init(path: String) { self.path = path }
 
@@ -35,6 +43,31 @@ package struct BootRules: Sendable {
 
     /// - Parameter script: empty to remove the file.
     mutating func keep(_ script: String) throws(FirewallError) {
+        filters = script
+        try write()
+    }
+
+    /// Sets the rules that hold queries back. They are saved only beside filters.
+    /// - Returns: whether they have changed.
+    mutating func keep(names script: String) throws(FirewallError) -> Bool {
+        let isChanged = script != savedNames()
+        names = script
+        try write()
+        return isChanged
+    }
+
+    private mutating func savedNames() -> String {
+        if let names { return names }
+        let saved = read().text
+        let part = saved.firstRange(of: Self.namesHeading).map { String(saved[$0.upperBound...]) } ?? ""
+        names = part
+        return part
+    }
+
+    private mutating func write() throws(FirewallError) {
+        guard let filters else { return }
+        let names = savedNames()
+        let script = filters.isEmpty || names.isEmpty ? filters : filters + Self.namesHeading + names
         guard script != text else { return }
         if script.isEmpty {
             remove()

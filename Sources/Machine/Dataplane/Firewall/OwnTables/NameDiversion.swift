@@ -33,6 +33,17 @@ package struct NameDiversion: Hashable, Sendable {
 
     package var kernelTable: FirewallTable { FirewallTable(family: FirewallTable.bothFamilies, name: table) }
 
+    /// A table that drops the queries for the suffix from a boot until `keep` replaces it. Otherwise the LAN's resolver
+    /// could answer them with any address.
+    var bootScript: String {
+        let entry = TableContents.Chain(
+            name: "leaving", hook: "filter hook postrouting priority filter",
+            rules: ["udp dport 53 oifname != \"lo\" goto suffix"])
+        let dropping = QueryPattern.all(ofSuffix: suffix).map { "\($0.condition) drop" }
+        let chains = [entry, TableContents.Chain(name: "suffix", rules: dropping)]
+        return TableContents(network: network, chains: chains, family: "inet").script(for: table)
+    }
+
     /// Loads the table unless it is in place. Blocks until nft has ended.
     package func keep() throws(FirewallError) {
         let listing = try TableListing.read(table, nil)

@@ -161,7 +161,10 @@ struct RuleTranslator {
             let isOwnDestination = skip("\(ip) daddr")
             expressions.append(isOwnDestination ? .load(.destination(family)) : .constant(try nextAddress()))
             expressions.append(.nat(NFT_NAT_DNAT, family))
-        case "ct" where skip("original ip daddr"): try compareAddress(.ct(NFT_CT_DST_IP, isReply: false))
+        case "ct" where skip("original \(ip) saddr"):
+            try compareAddress(.ct(family == .v4 ? NFT_CT_SRC_IP : NFT_CT_SRC_IP6, isReply: false))
+        case "ct" where skip("original \(ip) daddr"):
+            try compareAddress(.ct(family == .v4 ? NFT_CT_DST_IP : NFT_CT_DST_IP6, isReply: false))
         case "ct" where skip("reply ip saddr"): try compareAddress(.ct(NFT_CT_SRC_IP, isReply: true))
         case ip where skip("saddr"): try translateAddress(.source(family))
         case ip where skip("daddr"): try translateAddress(.destination(family))

@@ -87,9 +87,10 @@ test-image: image machine-deps runtimes $(FORMER_DEB) ## the guide's page for th
 	for part in default nat; do Integration/with-wireguard $(TEST_IMAGE) $$part || exit; done
 
 # Follows the guide's page for Kubernetes on three nodes, beside a machine with the package.
-test-kubernetes: image machine-deps application-deps ## the guide's page for Kubernetes
-	for part in new boot flannel unanswered keys; do \
-	    FELT_SUITE=trixie Packaging/scripts/test-kubernetes.sh \
+test-kubernetes: image machine-deps application-deps $(FORMER_DEB) ## the guide's page for Kubernetes
+	$(MAKE) --directory .build/former/$(lastword $(FORMER)) image
+	for part in new boot flannel unanswered keys upgrade; do \
+	    FELT_SUITE=trixie FELT_FORMER_IMAGE=$(FORMER_IMAGE) Packaging/scripts/test-kubernetes.sh \
 	        $(DEB_OUTPUT)/felt_"$$($(RELEASE)/leasectl --version)"_*.deb .build/image .build/kubernetes/bin $$part || exit; \
 	done
 

@@ -194,12 +194,10 @@ status_names() { # problem
     { leasectl status -o json || true; } | grep -q "\"$1\"" && fails leasectl status
 }
 
-upgrade_under_traffic() {
+# Replaces the running image with the one in the page's folder.
+upgrade_under_traffic() { # command that waits until the machine works
     local known before
     known=$(identity)
-    quietly nas 'docker commit --change "LABEL former=yes" $(docker create --name former localhost/felt) localhost/felt
-        docker rm former; docker compose up -d'
-    expect_working "another image runs"
     before=$(nas 'docker inspect --format "{{.Image}}" felt')
     run 2 steady "ping -i 0.1 $(address_of 1 web1)"
     run 2 stream "nc -ll -p 7 -e busybox cat"
@@ -209,7 +207,7 @@ upgrade_under_traffic() {
     follow upgrade
     nas 'docker inspect --format "{{.Image}}" $(docker compose ps --quiet)' >"$work/images"
     fails grep -q "$before" "$work/images" || fail "a service still has the former image"
-    expect_working "the image is replaced"
+    "$@"
     on 1 'docker exec web1 busybox touch /done'
     until_true on 1 'docker exec web1 busybox sh -c "[ -e /ended ] && [ -s /sent ] && busybox cmp /sent /echoed"'
     on 2 'docker kill --signal INT steady >/dev/null; docker logs steady; docker rm --force steady stream' |
@@ -281,7 +279,10 @@ part_create() {
     check_alerts
 
     restart_docker
-    upgrade_under_traffic
+    quietly nas 'docker commit --change "LABEL former=yes" $(docker create --name former localhost/felt) localhost/felt
+        docker rm former; docker compose up -d'
+    expect_working "another image runs"
+    upgrade_under_traffic expect_working "the image is replaced"
 
     local previous
     previous=$(address_of 1 web1)
@@ -716,8 +717,7 @@ part_upgrade() {
     join_with_ipv6 vxlan
     network=$(on 1 'docker network ls --quiet --filter name=felt')
     provide current
-    follow upgrade
-    until_true is_healthy
+    upgrade_under_traffic until_true is_healthy
     until_true guard_is_not ''
     [ "$(on 1 'docker network ls --quiet --filter name=felt')" = "$network" ] || fail "the network was replaced"
     boot_without_feltd

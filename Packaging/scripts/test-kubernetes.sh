@@ -2,13 +2,16 @@
 # Follows Documentation/guide/kubernetes.md on Debian machines. 1 is a node with the control plane, and 2 and 3 are further
 # nodes. 4 has the package and Docker.
 #
-# Usage: test-kubernetes.sh PACKAGE IMAGE_FOLDER PROGRAMS new|boot|flannel|unanswered|keys
+# Usage: test-kubernetes.sh PACKAGE IMAGE_FOLDER PROGRAMS new|boot|flannel|unanswered|keys|upgrade
 #   IMAGE_FOLDER  what image.sh has written
 #   PROGRAMS      a folder with etcd and the programs of Kubernetes
+# The part `upgrade` starts with the image and the manifest in the folder FELT_FORMER_IMAGE.
 # Needs what machines.sh needs, and the CNI plugins in /usr/lib/cni.
 # shellcheck disable=SC2016  # The machines expand these.
 set -euo pipefail
 package=$(readlink -f "$1") files=$(readlink -f "$2") programs=$(readlink -f "$3") part=$4
+first_files=$files
+[ "$part" != upgrade ] || first_files=$(readlink -f "$FELT_FORMER_IMAGE")
 top=$(readlink -f "$(dirname "$0")/../..")
 page=$top/Documentation/guide/kubernetes.md
 pod_cidr=$(grep -oP -- '--pod-network-cidr=\K[0-9./]+' "$page" || true)
@@ -46,7 +49,8 @@ make_node() { # machine
     # podman has left its network there.
     rm -f "$work/$1"/etc/cni/net.d/*
     share "$1" "$work/lab" /srv/lab
-    share "$1" "$files" /srv/image
+    share "$1" "$first_files" /srv/image
+    share "$1" "$files" /srv/current
     share "$1" "$programs" /opt/kubernetes
     share "$1" /usr/lib/cni /usr/lib/cni
 }
@@ -122,16 +126,21 @@ leftovers() { # machine
         find /var/lib/*felt /run/felt /run/flannel /etc/cni/net.d -mindepth 1 2>/dev/null || true' | sort
 }
 
-update_under_traffic() {
+restart_felt() {
+    quietly kubectl -n kube-system rollout restart daemonset/felt
+    quietly admin 'kubectl -n kube-system rollout status daemonset/felt --timeout=5m'
+}
+
+update_under_traffic() { # command that updates Felt's pods
     local stream
+    for machine in 1 3; do in_pod $machine 'rm -f /done /sent /echoed'; done
     in_pod 1 'until [ -e /done ]; do echo .; usleep 100000; done | tee /sent | nc web2-0.felt.internal 7 >/echoed' &
     stream=$!
     in_pod 3 'until [ -e /done ]; do wget -qO- http://10.96.0.80/hostname || echo failed; usleep 200000; done' \
         >"$work/requests" &
     background=("$stream" $!)
     until_true in_pod 1 'test -s /echoed'
-    quietly kubectl -n kube-system rollout restart daemonset/felt
-    quietly admin 'kubectl -n kube-system rollout status daemonset/felt --timeout=5m'
+    "$@"
     kill -0 $stream
     for machine in 1 3; do in_pod $machine 'touch /done'; done
     wait "${background[@]}"
@@ -186,7 +195,7 @@ test_new() {
     until_true on 4 'leasectl status --all --strict'
     step "pods and Docker's containers on a machine with the package reach each other"
 
-    update_under_traffic
+    update_under_traffic restart_felt
     fails log_has 1 'flannel|br_netfilter' || fail "a healthy node has a warning"
 
     subnet=$(on 3 'cat /run/felt/subnet.env')
@@ -379,10 +388,6 @@ test_unanswered() {
 leasectl() { kubectl -n kube-system exec "$(felt_pod "$1")" -- leasectl "${@:2}"; } # machine, arguments
 has_only_key() { [ "$(leasectl "$1" key list -o name 2>/dev/null)" = "$2" ]; } # machine, the key's ID
 ignores_key() { { leasectl "$1" status -o jsonl 2>/dev/null || true; } | grep key-file-ignored; } # machine
-restart_felt() {
-    quietly kubectl -n kube-system rollout restart daemonset/felt
-    quietly admin 'kubectl -n kube-system rollout status daemonset/felt --timeout=5m'
-}
 
 test_keys() {
     local old new subnet
@@ -426,8 +431,75 @@ test_keys() {
     step "without the token it stays a member, and the renewed Secret admits a new node"
 }
 
+# MARK: An upgrade
+
+# Both manifests name localhost/felt, so applying the new one restarts no pod.
+change_image() { # its folder on the nodes
+    for machine in 1 2 3; do
+        quietly on $machine "PATH=\$PATH:/opt/kubernetes
+            ctr --namespace k8s.io images import --snapshotter overlayfs $1/felt-image.tar"
+    done
+    quietly kubectl apply -f "$1/kube-felt.yaml"
+    restart_felt
+}
+
+versions() { for machine in 1 2 3; do leasectl $machine --version; done | sort -u; }
+is_pinned() { leasectl "$1" list shop2 -o jsonl | grep static; } # machine that is asked
+
+stored() {
+    for machine in 1 2 3; do
+        on $machine 'sha256sum /var/lib/kube-felt/identity; grep SUBNET /run/felt/subnet.env'
+        leasectl $machine key list -o name
+        leasectl $machine device -o name
+        leasectl $machine list -o jsonl | grep -c static
+        leasectl $machine events -o jsonl | sed -n 1p | grep -oE '"(kind|node|subnet)":"[^"]*"' | sort
+    done
+}
+
+expect_whole() { # message
+    stored | diff "$work/stored" -
+    for machine in 1 2 3; do quietly leasectl $machine db check; done
+    for machine in 2 3; do expect_connected 1 $machine; done
+    until_true leasectl 1 status --all
+    step "$*"
+}
+
+test_upgrade() {
+    local former_version
+    for machine in 2 3; do
+        start_node $machine
+        until_true kubectl get node shop$machine
+    done
+    follow install NODES=192.168.60.1
+    for machine in 1 2 3; do start_pod $machine; done
+    for machine in 2 3; do expect_connected 1 $machine; done
+    quietly kubectl expose pod web2-0 --port 80 --cluster-ip 10.96.0.80
+    until_true fetches 3 10.96.0.80
+    quietly leasectl 2 reserve self "$(on 2 'sed -n "s|^FLANNEL_SUBNET=\(.*\)1/|\10/|p" /run/felt/subnet.env')" --wait
+    quietly leasectl 2 device add printer 192.168.60.254 tcp/9100
+    for machine in 1 3; do until_true is_pinned $machine; done
+    stored >"$work/stored"
+    former_version=$(versions)
+    step "$former_version runs on three nodes"
+
+    update_under_traffic change_image /srv/current
+    [ "$(versions)" = "$(dpkg-deb --field "$package" Version)" ] || fail "the nodes run $(versions)"
+    expect_whole "the upgrade keeps identities, subnets, keys, events, the reservation and the device"
+
+    quietly kubectl run late --image pause:1 --overrides "'"'{"spec": {"nodeName": "shop2"}}'"'" --command -- \
+        /bin/busybox httpd -f -h /etc
+    until_true fetches 1 late.felt.internal
+    [ "$(kubectl get pods web2-0 late -o 'jsonpath={..podIP}' | xargs -n 1 | sort -u | wc -l)" = 2 ] ||
+        fail "two pods have one address"
+    step "a new pod gets an address of its own"
+
+    update_under_traffic change_image /srv/image
+    [ "$(versions)" = "$former_version" ] || fail "the nodes run $(versions)"
+    expect_whole "the nodes go back"
+}
+
 mkdir "$work/lab"
-cp "$files/kube-felt.yaml" "$top/Integration/Containers/start-kubernetes" "$work/lab"
+cp "$first_files/kube-felt.yaml" "$top/Integration/Containers/start-kubernetes" "$work/lab"
 make_disk 4
 boot 4
 make_pod_image

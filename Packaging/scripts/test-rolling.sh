@@ -328,6 +328,17 @@ part_vxlan_public() {
     upgrade 3
     fails is_readable || fail "the machines still send cleartext"
     step "the switch no longer reads the containers' bytes"
+
+    # The changelog announces that this step reconnects the containers. Their network gets another ID and MTU.
+    for stream in 1-to-2 2-to-3; do announced[$stream 2]=10; done
+    quietly on 2 'feltd up --backend wireguard'
+    until_true on 2 'docker network inspect felt | grep "mtu.*1440"'
+    sed -i '/^FLANNEL_MTU=/d; /^[0-9a-f]\{12\}$/d' "$work/stored2"
+    expect_whole 2 "machine 2 names WireGuard"
+    announced=()
+    go_back 2
+    fails is_readable || fail "the last release sends cleartext"
+    upgrade 2
     expect_healthy
 }
 

@@ -188,6 +188,19 @@ import Testing
         try node.namespace.ip("link set \(card) up", "addr add \(address)/25 dev \(card)")
         try stranger.run("ping", "-n", "-c", "1", "-w", "20", address)
         #expect(try !lab.isReadable(from: node, to: peer))
+        try await waitUntil("status fails", node.leasectl.run("status").status) { $0 == .exited(5) }
+
+        // Another network still reaches that LAN, except for its containers that are on Felt's network too.
+        let (outside, both) = (try node.addNetwork(1), try node.addNetwork(2))
+        try node.namespace.shell(
+            "echo '#connected \(node.pods[0].address) 172.18.2.2' >\(node.runFolder)/names.d/script")
+        try await waitUntil("the filter knows it", node.namespace.run("nft", "list set ip felt containers").output) {
+            $0.contains("172.18.2.2")
+        }
+        let target = peer.pods[0].address
+        let letters = [outside.letter("outside", to: target), both.letter("both", to: target)]
+        #expect(
+            try await Mailbox.deliver(letters, to: [lab.mailbox(in: stranger)], awaiting: ["outside"]) == ["outside"])
     }
 
     @Test func `a host on the LAN cannot send errors about a connection within the cluster`() async throws {

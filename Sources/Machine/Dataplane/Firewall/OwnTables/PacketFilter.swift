@@ -380,6 +380,15 @@ package struct PacketFilter: Hashable, Sendable {
         return rules + own.map { "\(ip) saddr \(network) \(ip) saddr != \($0) accept" }
     }
 
+    /// Any DHCP server can put a card into a member's subnet. The machine must stay reachable in that LAN, but in an
+    /// encrypted cluster, what its containers send to that member must not follow, whichever address they send from.
+    private var overlapVerdicts: [String] {
+        guard ingress.refusesCleartext else { return ["accept"] }
+        let containers = sets.contains(.containers) ? ["\(ip) saddr @containers \(Drop.cleartext.verdict)"] : []
+        return ["meta iif 0 accept", "ct status dnat ct direction reply accept"] + containers
+            + ["\(ip) saddr != \(network) accept"]
+    }
+
     /// Returns the chain that keeps cleartext from leaving the machine. Without a route into the tunnel, a packet for a
     /// peer would follow the default route.
     func leaving(_ interfaces: Interfaces) -> TableContents.Chain {
@@ -387,12 +396,7 @@ package struct PacketFilter: Hashable, Sendable {
         if guardsExits, !ingress.refusesCleartext { rules += plainExits }
         rules += (devices + ["\"lo\""]).map { "oifname \($0) accept" }
         for overlap in interfaces.overlaps {
-            // Any DHCP server can put a card into a member's subnet. The machine must stay reachable there, but what
-            // containers send to each other must not follow.
-            let conditions = ["\(ip) saddr != \(network) ", "meta iif 0 ", "ct status dnat ct direction reply "]
-            rules += (ingress.refusesCleartext ? conditions : [""]).map {
-                "oifname \(overlap.name.asInterface) \(ip) daddr \(overlap.lan) \($0)accept"
-            }
+            rules += overlapVerdicts.map { "oifname \(overlap.name.asInterface) \(ip) daddr \(overlap.lan) \($0)" }
         }
         if !interfaces.uplinkBridges.isEmpty { rules += interfaces.skippingBridged }
         rules += interfaces.uplinks.map { "oifname \($0.asInterface) \(Drop.cleartext.verdict)" }

@@ -68,9 +68,9 @@ actor DataplaneWorker {
             if !machine.isMember {
                 try configuration.checkNetwork(over: machine.underlay)
                 try LAN.check(configuration.settings.pool, besides: machine.lease?.address)
-                if configuration.hasIPv6, let pool = configuration.ipv6Pool, pool.network != machine.previousIPv6 {
-                    try LAN.check(pool)
-                }
+            }
+            if configuration.hasIPv6, let pool = configuration.ipv6Pool, pool.network != machine.previousIPv6 {
+                try LAN.check(pool)
             }
             let driver = try openedDriver()
             let network = configuration.settings.pool.network

@@ -62,7 +62,7 @@ struct DaemonContext: Sendable {
     /// The first resource of this network that another network or program uses already. Nil if there is none.
     func conflict(of settings: NetworkSettings, isMember: Bool, underlay: Underlay) async -> StartFailure? {
         let network = settings.pool.network
-        if !isMember, let address = configuration.publicIP?.v4, network.contains(address) {
+        if let address = configuration.publicIP?.v4, network.contains(address) {
             return StartFailure(
                 "--public-ip \(address) is in the cluster's own network \(network), which the tunnels lead to: give the address "
                     + "at which peers reach this machine without them", status: StartFailure.usage)

@@ -14,6 +14,14 @@ extension Node {
             """)
     }
 
+    /// Loads the table with which the image's felt-guard confines the containers.
+    fileprivate func confine() throws {
+        let script = #"eval "$(sed -n '/^confinement()/,/^END/p' "$0"; echo '}')"; confinement ip "$@" | nft -f -"#
+        try namespace.run(
+            "bash", "-c", script, DocumentationPage.packageFolder + "/Packaging/image/felt-guard", "10.244.0.0/16",
+            "\(try subnetEnv().subnet)")
+    }
+
     /// Waits until the kernel tracks a flow to this address.
     fileprivate func waitForFlow(to address: String) async throws {
         try await waitUntil("the flow is tracked", namespace.run("conntrack", "-L", "-d", address).lines) {
@@ -40,7 +48,7 @@ extension NetworkNamespace {
 extension Integration {
     /// Containers, virtual machines, the uplink and feltd may come up in any order.
     @Suite(.serialized) struct BootOrderTests {
-        @Test(arguments: [(Backend.auto, false), (.auto, true), (.vxlan, true)])
+        @Test(arguments: [(Backend.auto, false), (.auto, true), (.vxlan, true), (.vxlan, false)])
         func `while the router is away, local virtual machines reach containers, and strangers do not`(
             backend: Backend, hasAllowRules: Bool
         ) async throws {
@@ -62,6 +70,8 @@ extension Integration {
             try await exposed.reaches(pod.address)
 
             try node.cutPower()
+            // Only the image has rules for this case.
+            if backend == .vxlan, !hasAllowRules { try node.confine() }
             // Meanwhile one bridge has gained a network card. The uplink has none, and keeps its address.
             try node.namespace.ip("route del default")
             _ = try node.addBridgeWithCard("vmbr1")

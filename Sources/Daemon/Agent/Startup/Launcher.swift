@@ -168,10 +168,12 @@ package struct Launcher: Sendable {
         // The rules that are loaded at boot list no bridge, and would cut local virtual machines off meanwhile.
         let bridges = TrustedBridges()
         let bootRules = BootRules(path: StateDirectory(configuration.stateDirectory)[.bootRules])
+        var lastUnderlay: AnyIPAddress?
         func pause() async {
-            await Threads.run {
+            if lastUnderlay == nil { lastUnderlay = await storedUnderlay(evenWithoutPeers: true) }
+            await Threads.run { [instance = configuration.instance, lastUnderlay] in
                 bootRules.restoreIfLost()
-                bridges.update(in: bootRules.read())
+                bridges.update(in: bootRules.read(), of: instance, underlay: lastUnderlay)
             }
             try? await Task.sleep(for: .milliseconds(500))
         }
@@ -225,12 +227,12 @@ package struct Launcher: Sendable {
     }
 
     /// The address by which peers knew this node when it last ran. Nil if it had none.
-    private func storedUnderlay() async -> AnyIPAddress? {
+    private func storedUnderlay(evenWithoutPeers: Bool = false) async -> AnyIPAddress? {
         let (reader, publicIP) = (
             LeaseStoreReader(stateDirectory: configuration.stateDirectory), configuration.publicIP
         )
         return await Threads.run {
-            guard let state = try? reader.readAll(), !state.peers.isEmpty else { return nil }
+            guard let state = try? reader.readAll(), evenWithoutPeers || !state.peers.isEmpty else { return nil }
             let own = state.own?.record?.record
             let wasResolved = own?.publicName != nil && own?.endpoints.count != 1
             return own?.endpoints.dropFirst(wasResolved ? 1 : 0).first { $0.address != publicIP }?.address

@@ -341,6 +341,18 @@ struct RulesTable {
         ((try? FirewallTable.all()) ?? []).filter { $0.isOwn && $0.family == family.number }.map(\.name)
     }
 
+    /// The tables with which the image's felt-guard confines containers at a boot. They name no network.
+    static func confinement(of instance: Instance) throws(FirewallError) -> [TableListing] {
+        var tables: [TableListing] = []
+        for family in IPFamily.allCases where names(family).contains(instance.table) {
+            guard let listing = try TableListing.read(instance.table, family), listing.network == nil,
+                listing.chains.map(\.name).sorted() == ["arriving", "leaving"]
+            else { continue }
+            tables.append(listing)
+        }
+        return tables
+    }
+
     /// The instance's table. If another unnamed network has taken that, a table with this network's name. A table
     /// without rules belongs to nobody.
     static func own(of instance: Instance, in network: IPv4Block?, _ family: IPFamily = .v4) throws(FirewallError)

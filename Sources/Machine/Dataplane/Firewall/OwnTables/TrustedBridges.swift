@@ -1,4 +1,4 @@
-internal import Addressing
+package import Addressing
 internal import Glibc
 internal import Netlink
 internal import Synchronization
@@ -84,12 +84,21 @@ package final class TrustedBridges: Sendable {
         }
     }
 
-    /// Updates the sets in the tables that felt-guard.service has loaded, while feltd has no underlay and so no plan.
-    package func update(in boot: BootRules.Saved) {
+    /// Updates the sets in the tables that were loaded at the boot, while feltd has no underlay and so no plan.
+    /// - Parameter underlay: the underlay's last address. The image's confinement names no uplink, so it stays closed if
+    ///   this is unknown.
+    package func update(in boot: BootRules.Saved, of instance: Instance, underlay: AnyIPAddress?) {
+        let confinement = underlay == nil ? [] : (try? RulesTable.confinement(of: instance)) ?? []
         state.withLock { state in
-            state.tables = boot.tables
+            state.tables = boot.tables.union(confinement.map(\.table))
             guard !state.tables.isEmpty else { return }
-            try? Self.update(&state) { $0.outward.contains($1.index) || boot.hasUplink($1.name) }
+            try? Self.update(&state) { survey, link in
+                if survey.outward.contains(link.index) || boot.hasUplink(link.name) { return true }
+                guard !confinement.isEmpty else { return false }
+                // A LAN's bridge may get its address before its card.
+                let hasPorts = survey.links.contains { $0.master == link.index }
+                return !hasPorts || survey.hasAddress(link, in: underlay.map { AnyIPBlock(only: $0) })
+            }
         }
     }
 

@@ -188,9 +188,10 @@ struct NameTimerTests {
         #expect(answer == [moved])
     }
 
-    @Test func `after a boot, the LAN's resolver gets no query for Felt's names, unless they are turned off`()
-        async throws
-    {
+    @Test(arguments: [[], ["--no-names"]])
+    func `after a boot, the LAN's resolver gets no query for Felt's names, unless nothing will serve them`(
+        flags: [String]
+    ) async throws {
         let lab = try Lab(nodes: 1)
         let node = lab.nodes[0]
         try await node.setUp(nil)
@@ -200,24 +201,31 @@ struct NameTimerTests {
             let script = #"mount --bind "$0" /etc/resolv.conf && getent ahostsv4 "$1" | cut -d' ' -f1 | uniq"#
             return try node.namespace.attempt(["sh", "-c", script, "\(lab.folder)/resolv.conf", name]).lines
         }
-        func serveAndBoot() async throws {
-            let server = try node.serveNames()
-            let db = try node.publish("db")
-            try await waitUntil("db resolves", ask("db.n1.felt.internal")) { $0 == [db] }
-            try server.stop(SIGTERM)
+        func boot() throws {
             try node.stop()
             try node.namespace.shell("nft flush ruleset; rm -r \(node.runFolder); nft -f \(node.stateFolder)/boot.nft")
         }
         for _ in 0..<2 {
-            try await serveAndBoot()
+            let server = try node.serveNames()
+            let db = try node.publish("db")
+            try await waitUntil("db resolves", ask("db.n1.felt.internal")) { $0 == [db] }
+            try server.stop(SIGTERM)
+            try boot()
             #expect(try ask("example.org") == [Lab.outsideAddress], "\(resolver.log)")
             #expect(try ask("db.n1.felt.internal") == [])
             try await node.bringUp()
             #expect(try ask("db.n1.felt.internal") == [], "before the name server has started")
         }
-        node.options.extra = ["--no-names"]
+        node.options.extra = flags
         try await node.restart()
+        if flags.isEmpty {
+            try await Task.sleep(for: .seconds(100))
+            #expect(try ask("db.n1.felt.internal") == [], "a slow name server still has time")
+            try await Task.sleep(for: .seconds(30))
+        }
         try await waitUntil("the query passes", ask("db.n1.felt.internal")) { $0 == [Lab.outsideAddress] }
+        try boot()
+        #expect(try ask("db.n1.felt.internal") == [Lab.outsideAddress], "at the next boot")
     }
 
     @Test func `after ten minutes a name passes on, the warning ends, and the disk stays idle`() async throws {

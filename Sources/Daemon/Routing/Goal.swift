@@ -22,6 +22,8 @@ package struct Goal: Equatable, Sendable {
         let framePort: UInt16?
         /// The port at which this machine answers DNS queries for containers' names.
         let namePort: UInt16?
+        /// See `FirewallPlan.awaitsNames`.
+        let awaitsNames: Bool
         /// The containers' addresses by name. Nil with --no-names.
         let namedAddresses: [String: Set<AnyIPAddress>]?
         let guests: Guests
@@ -115,6 +117,7 @@ package struct Goal: Equatable, Sendable {
             masquerades: options.masquerades, runtimes: runtimes, keepsRuntimes: options.keepsRuntimeRules,
             sharedPort: configuration.wireGuard?.sharing)
         plan.names = names
+        plan.awaitsNames = sources.awaitsNames
         plan.movedFlows = Self.movedFlows(gossip, from: options.port, wireGuard: configuration.wireGuard?.publicPort)
         plan.ipv6 = FirewallPlan.IPv6(configuration, underlay: input.underlay)
         plan.forwardsContainers = configuration.forwardsContainers

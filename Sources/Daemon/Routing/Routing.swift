@@ -44,6 +44,8 @@ package struct Routing: Sendable {
     private var framePort: UInt16?
     private var awaitsFrameSocket = false
     private var namePort: UInt16?
+    /// Until when queries stay held back if no name server starts. It may have been removed or masked since the last boot.
+    private let holdsQueriesUntil: Instant?
     private var namedAddresses: [String: Set<AnyIPAddress>]?
     private var sideInterfaces: [String] = []
     @Indirect private var guestTracker: GuestTracker
@@ -75,6 +77,8 @@ package struct Routing: Sendable {
     /// The effects of the input that is being handled.
     private var effects: [Effect] = []
 
+    private static let nameServerTime = Duration.seconds(120)
+
     package init(
         _ options: Options, attachment: NetworkAttachment, inheriting left: Inheritance, seed: UInt64, at now: Instant
     ) {
@@ -93,6 +97,7 @@ package struct Routing: Sendable {
         pathMemory = PathMemory(stored: left.paths)
         frames = FrameRouter(nodeID: nodeID, relays: false)
         namePort = left.namePort
+        holdsQueriesUntil = left.holdsQueries ? now + Self.nameServerTime : nil
         namedAddresses = left.namedAddresses
         auditedAt = now
         guestTracker = GuestTracker(left.guests, devices: left.devices, mark: options.firstRecord.guestMark)
@@ -302,7 +307,9 @@ package struct Routing: Sendable {
         Goal.Sources(
             gossipRevision: gossipRevision, linkRevision: links.revision,
             auditedAt: auditedAt, underlay: reconciler.underlay,
-            sideInterfaces: sideInterfaces, framePort: framePort, namePort: namePort, namedAddresses: namedAddresses,
+            sideInterfaces: sideInterfaces, framePort: framePort, namePort: namePort,
+            awaitsNames: namePort == nil && holdsQueriesUntil.map { auditedAt < $0 } == true,
+            namedAddresses: namedAddresses,
             guests: guests,
             followedDevices: devices.followedDevices,
             guardedGuests: guestTracker.guarded,

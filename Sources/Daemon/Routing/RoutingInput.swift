@@ -51,6 +51,8 @@ extension Routing {
         package var routeMTUs: [IPv4Block: UInt32] = [:]
         package var plainRoutes: [IPv4Block: PlainRouteState] = [:]
         package var namePort: UInt16?
+        /// Whether queries for names are held back until the name server runs. False with --no-names.
+        package var holdsQueries = false
         /// The containers' addresses by name, as in `Input.namedAddresses`. Nil with --no-names.
         package var namedAddresses: [String: Set<AnyIPAddress>]?
         package var guests = GuestReading()

@@ -19,7 +19,6 @@ actor FirewallWorker {
     private let isCheckQueued = Atomic(false)
     private let instance: Instance
     private let nameFiles: NameFiles
-    private let hasNames: Bool
     /// Whether queries for names are diverted.
     private var diverts = false
     /// Whether the last check could not divert them. Each audit checks again then.
@@ -31,7 +30,6 @@ actor FirewallWorker {
         let (members, stateDirectory) = (MemberSets(), configuration.stateDirectory)
         self.members = members
         instance = configuration.instance
-        hasNames = configuration.hasNames
         nameFiles = NameFiles(runDirectory: configuration.runDirectory)
         ContainerWatch.start(nameFiles, for: members)
         role = IPv6Role(path: StateDirectory(stateDirectory)[.noIPv6Router])
@@ -103,10 +101,8 @@ actor FirewallWorker {
     private func keepNames(of plan: FirewallPlan) throws {
         diverts = false
         guard var names = plan.names else {
-            // An earlier instance ran without --no-names, before the boot or since.
-            if !hasNames, try driver.holdQueriesAtBoot(of: nil) {
-                try NameDiversion.remove(plan.network.v4, of: instance)
-            }
+            if !plan.awaitsNames { try driver.releaseQueries(in: plan.network.v4) }
+            // An earlier instance ran without --no-names.
             guard nameFiles.diverted != nil, (try? NameDiversion.remove(nil, of: instance)) != nil else { return }
             unlink(nameFiles.server)
             return
@@ -119,7 +115,7 @@ actor FirewallWorker {
         try NameFiles.replace(nameFiles.server, with: Array("\(names.suffix) \(names.port)\n".utf8))
         diverts = true
         // The check of the filters reports a file that cannot be written.
-        _ = try? driver.holdQueriesAtBoot(of: names)
+        try? driver.holdQueriesAtBoot(of: names)
     }
 }
 

@@ -49,6 +49,7 @@ struct DaemonContext: Sendable {
         left.plainRoutes = PathEnd.plainRoutes()
         left.namePort = names.inheritedPort
         if configuration.hasNames {
+            left.holdsQueries = BootRules(path: StateDirectory(ofDatabase: store.path)[.bootRules]).read().holdsQueries
             left.namedAddresses = start.isManaged ? names.readNamedAddresses(on: setup.firstRecord.name) : [:]
         }
         left.guests = guests

@@ -79,25 +79,24 @@ package struct FirewallDriver {
     }
 
     /// Saves the rules that hold queries back at the next boot.
-    /// - Parameter names: a diversion that the kernel has accepted. Nil if names are off.
-    /// - Returns: whether the saved rules have changed.
-    package mutating func holdQueriesAtBoot(of names: NameDiversion?) throws(FirewallError) -> Bool {
-        try bootRules?.keep(names: names?.bootScript ?? "") ?? false
+    /// - Parameter names: a diversion that the kernel has accepted.
+    package mutating func holdQueriesAtBoot(of names: NameDiversion) throws(FirewallError) {
+        try bootRules?.keep(names: names.bootScript)
     }
 
-    /// Removes the tables with which the image confines containers at a boot. They name no network. `keep` replaces them,
-    /// so only a machine without rules of its own needs this.
-    /// - Returns: whether there were any.
+    /// Removes those rules from the kernel, and then from the file, so that a failure is tried again.
+    package mutating func releaseQueries(in network: IPv4Block?) throws(FirewallError) {
+        guard bootRules?.savedNames().isEmpty == false else { return }
+        try NameDiversion.remove(network, of: instance)
+        try bootRules?.keep(names: "")
+    }
+
+    /// Removes the image's confinement. `keep` replaces it, so only a machine without rules of its own needs this.
+    /// - Returns: whether there was any.
     package func liftConfinement() throws(FirewallError) -> Bool {
-        var isChanged = false
-        for family in IPFamily.allCases where RulesTable.names(family).contains(instance.table) {
-            guard let listing = try TableListing.read(instance.table, family), listing.network == nil,
-                listing.chains.map(\.name).sorted() == ["arriving", "leaving"]
-            else { continue }
-            try listing.removeTable()
-            isChanged = true
-        }
-        return isChanged
+        let tables = try RulesTable.confinement(of: instance)
+        for table in tables { try table.removeTable() }
+        return !tables.isEmpty
     }
 
     private mutating func check(_ plan: FirewallPlan) throws(FirewallError) -> Bool {
@@ -249,6 +248,8 @@ package struct FirewallDriver {
             if others.hidesFilter { problem = problem ?? Self.hiddenFilter(family) }
             if others.present.canConfigureFirewalld {
                 attempt { try firewalld[family, default: FirewalldDriver()].keep(plan, on: interfaces) }
+            } else {
+                firewalld[family] = nil
             }
         } else if !swept.contains(family), attempt({ try !plan.runtimes.remove(among: others.present).isEmpty }) {
             swept.insert(family)

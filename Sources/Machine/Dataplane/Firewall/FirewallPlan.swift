@@ -46,6 +46,8 @@ package struct FirewallPlan: Hashable, Sendable {
     package var untracked: AnyIPAddress?
     /// The table that redirects DNS queries for Felt's names. Nil on a machine where nothing answers names.
     package var names: NameDiversion?
+    /// Whether the rules that have held queries back since the boot stay, although there are no `names` yet.
+    package var awaitsNames = false
     /// True if Felt wants no rules besides `names`, as with --backend alloc.
     package private(set) var hasOnlyNames = false
 

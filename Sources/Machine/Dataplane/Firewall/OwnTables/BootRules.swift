@@ -15,6 +15,8 @@ package struct BootRules: Sendable {
             return Set(own.filter { text.contains(" \($0.name) {\n") })
         }
 
+        package var holdsQueries: Bool { text.contains(namesHeading) }
+
         /// Whether the rules send this interface's packets to a chain for other machines.
         func hasUplink(_ name: String) -> Bool { text.contains("iifname \(name.asInterface) goto ") }
     }
@@ -48,15 +50,12 @@ package struct BootRules: Sendable {
     }
 
     /// Sets the rules that hold queries back. They are saved only beside filters.
-    /// - Returns: whether they have changed.
-    mutating func keep(names script: String) throws(FirewallError) -> Bool {
-        let isChanged = script != savedNames()
+    mutating func keep(names script: String) throws(FirewallError) {
         names = script
         try write()
-        return isChanged
     }
 
-    private mutating func savedNames() -> String {
+    mutating func savedNames() -> String {
         if let names { return names }
         let saved = read().text
         let part = saved.firstRange(of: Self.namesHeading).map { String(saved[$0.upperBound...]) } ?? ""

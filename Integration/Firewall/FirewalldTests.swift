@@ -169,6 +169,10 @@ extension Integration {
             }
             try await expectBoth()
 
+            // firewalld cannot save a device in one zone while another saved zone still has it.
+            try await waitUntil("trusted is clean", server.run("firewall-cmd --permanent --info-zone=trusted")) {
+                !$0.contains("flannel.") && !$0.contains("10.24")
+            }
             // A saved copy may name the owner's service, and firewalld would fail once that is deleted.
             try server.run("firewall-cmd --runtime-to-permanent")
             try await waitUntil(

@@ -289,6 +289,8 @@ extension Integration {
             // While no watcher runs, the address passes to a container that is not on felt.
             try endWatcher()
             try ping.stopChild()
+            // Otherwise podman 3 does not free the address.
+            if runtime.isPodman3 { try runtime.mustRun(["network", "disconnect", "app", "both"]) }
             try runtime.mustRun(["kill", "both"])
             try runtime.mustRun(["rm", "--force", "both"])
             try runtime.startContainer("heir", network: "app", options: ["--ip", "172.19.0.9"])

@@ -203,6 +203,32 @@ import Testing
             try await Mailbox.deliver(letters, to: [lab.mailbox(in: stranger)], awaiting: ["outside"]) == ["outside"])
     }
 
+    @Test(arguments: ["address", "route"])
+    func `a DHCP server on a second card cannot take a part of the machine's own subnet`(lease: String) async throws {
+        let lab = try Lab(nodes: 2)
+        let (node, peer, stranger) = (lab.nodes[0], lab.nodes[1], try lab.addHost())
+        try await node.setUp(nil)
+        try await peer.setUp(joining: node)
+        try await lab.expectEncrypted(from: peer, to: node)
+        let subnet = try node.subnetEnv().subnet
+        let address = lease == "address" ? "\(subnet.base.advanced(by: 50))" : "172.31.0.50"
+        try stranger.ip("addr add \(node.pods[0].address)/24 dev eth0", "addr add 172.31.0.1/25 dev eth0")
+        try lab.fabric.ip("link add second up master br0 type veth peer name eth1 netns \(node.namespace)")
+        try node.namespace.ip("link set eth1 up", "addr add \(address)/25 dev eth1 valid_lft 3600 preferred_lft 3600")
+        if lease == "route" { try node.namespace.ip("route add \(subnet.base)/25 via 172.31.0.1") }
+        try stranger.ip("route add \(peer.pods[0].address) via \(address)")
+        try stranger.run("ping", "-n", "-c", "1", "-w", "20", address)
+        try await waitUntil("the filter knows the card", node.namespace.run("nft", "list table ip felt").output) {
+            $0.contains(#"iifname "eth1" goto outside"#)
+        }
+        #expect(try !lab.isReadable(from: peer, to: node))
+        let wire = try PacketTap(in: peer.pods[0].namespace)
+        _ = try stranger.attempt([
+            "ping", "-n", "-c1", "-W1", "-p", "737472616e676572", "-I", node.pods[0].address, peer.pods[0].address,
+        ])
+        #expect(!wire.shows("stranger"))
+    }
+
     @Test func `a host on the LAN cannot send errors about a connection within the cluster`() async throws {
         let lab = try Lab(nodes: 2)
         let (node, peer, stranger) = (lab.nodes[0], lab.nodes[1], try lab.addHost())

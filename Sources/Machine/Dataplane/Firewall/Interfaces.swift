@@ -26,9 +26,11 @@ struct Interfaces: Hashable, Sendable {
 
     /// The Felt networks on this machine.
     var networks: [AnyIPBlock] = []
-    /// The interfaces that lead to other machines, even if they are bridges: the underlay, interfaces with a default
-    /// route, and bridges with a port that belongs to no container or virtual machine.
+    /// The interfaces that lead to other machines, even if they are bridges: the underlay, `LinkSurvey.outward`, and
+    /// `leasedCards`.
     var uplinks: [String] = []
+    /// The `uplinks` that are such only by an address from DHCP or SLAAC. They may lead to a private LAN.
+    var leasedCards: [String] = []
     /// The uplinks that are bridges.
     var uplinkBridges: [String] = []
     /// The `uplinkBridges` without the underlay.
@@ -88,8 +90,15 @@ struct LinkSurvey {
         addresses[link.index, default: []].contains { subnet?.contains($0.address) == true }
     }
 
+    /// Any DHCP server can put a card into this node's subnet, so a leased address does not count there.
+    func hasContainers(_ link: Link, in subnet: AnyIPBlock?) -> Bool {
+        addresses[link.index, default: []].contains {
+            subnet?.contains($0.address) == true && ($0.isPermanent || link.kind == "bridge")
+        }
+    }
+
     func isUplink(_ link: Link, for runtimes: RuntimeRules) -> Bool {
-        link.name == runtimes.underlay || outward.contains(link.index) && !hasAddress(link, in: runtimes.ownSubnet)
+        link.name == runtimes.underlay || outward.contains(link.index) && !hasContainers(link, in: runtimes.ownSubnet)
     }
 
     func twins(among names: [String]) -> [Interfaces.Twins] {
@@ -125,9 +134,13 @@ extension Interfaces {
             let (own, isTunnel) = (addresses[link.index] ?? [], plan.runtimes.devices.contains(link.name))
             guard !own.isEmpty || isTunnel else { continue }
             let isBridge = link.kind == "bridge"
-            let hasContainers = survey.hasAddress(link, in: plan.runtimes.ownSubnet)
+            let hasContainers = survey.hasContainers(link, in: plan.runtimes.ownSubnet)
             let inFamily = own.filter { $0.address.family == family }
-            let isUplink = survey.isUplink(link, for: plan.runtimes)
+            var isUplink = survey.isUplink(link, for: plan.runtimes)
+            if !isUplink, !isBridge, !isTunnel, !hasContainers, own.contains(where: { !$0.isPermanent }) {
+                isUplink = true
+                leasedCards.append(link.name)
+            }
             let isInside =
                 isBridge || isTunnel
                 || (inFamily.isEmpty ? own : inFamily).allSatisfy { entry in

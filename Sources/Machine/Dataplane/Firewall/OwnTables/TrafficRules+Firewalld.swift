@@ -12,7 +12,8 @@ extension TrafficRules {
         // With plain routes Felt's zone holds all containers, and would pass their packets on to any network.
         let onward = "iifname \(underlay) \(ip) saddr \(network) \(ip) daddr != \(network)"
         let tracked = ["ct status dnat accept", "ct direction reply accept"]
-        let rules = tracked + interfaces.uplinks.map { "oifname \($0.asInterface) accept" }
+        let exits = interfaces.uplinks.filter { !interfaces.leasedCards.contains($0) }
+        let rules = tracked + exits.map { "oifname \($0.asInterface) accept" }
         return [
             forged,
             TableContents.Chain(

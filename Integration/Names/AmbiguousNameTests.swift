@@ -142,6 +142,55 @@ extension Integration {
             try await services.expect("db.n2", reaches: "n2")
         }
 
+        @Test(arguments: [false, true], [false, true])
+        func `a client that keeps a saved address reaches its container, or none`(hasMoved: Bool, isForwarded: Bool)
+            async throws
+        {
+            let lab = try Lab(nodes: 2)
+            let (shop, hq) = (lab.nodes[0], lab.nodes[1])
+            try lab.moveBehindRouter(shop)
+            lab.configure { $0.join = [hq.address] }
+            try await [hq, shop].bringUp()
+            let kept = try hq.publish("blog")
+            let services = try await NamedServices(in: lab)
+            try await services.expect("blog.n2", reaches: "n2")
+            try await services.rebootClient(after: SIGTERM) {
+                try lab.fabric.set("net/ipv4/ip_forward", to: "0")
+                guard hasMoved else { return }
+                try hq.publish("admin")
+                try hq.publish("blog", host: 3)
+            }
+            try shop.publish("nginx")
+            if isForwarded {
+                #expect(try services.firstAnswer(for: "blog.n2") == [kept])
+            } else {
+                try await services.expect("blog.n2", reaches: "unreachable")
+            }
+            try lab.fabric.set("net/ipv4/ip_forward", to: "1")
+            guard hasMoved else {
+                try await waitUntil("the address is confirmed", services.reached(host: kept)) { $0 == ["n2"] }
+                #expect(!fileExists("\(shop.runFolder)/saved-answers"))
+                return
+            }
+            try await waitUntil("the client is named", shop.leasectl.run("names")) { run in
+                let reached = try services.reached(host: kept)
+                #expect(reached == ["unreachable"])
+                return (run.output + run.errors).contains("\(isForwarded ? "a program" : "nginx") got \(kept) for blog")
+            }
+            try await shop.expectProblems([.names], on: shop)
+            try await shop.restart()
+            try await services.expectListed("admin", on: "n2")
+            #expect(try services.reached(host: kept) == ["unreachable"], "after feltd's restart")
+            #expect(try hq.pods[0].ping(shop.pods[0].address).succeeded, "from that address")
+            if !isForwarded {
+                #expect(try shop.addPod().ping(kept).succeeded, "from another container")
+                #expect(try services.firstAnswer(for: "admin.n2") == [kept])
+                #expect(try services.reached(host: kept) == ["unreachable"], "after another client's query")
+            }
+            try await services.expect("admin.n2", reaches: "n2")
+            try await shop.expectProblems([], on: shop)
+        }
+
         @Test func `after a power cut in one LAN, the first machine to boot gives no client an old address`()
             async throws
         {

@@ -29,7 +29,10 @@ final class NamedServices {
 
     /// Connects to the name ten times.
     /// - Returns: the servers that have answered, with "unknown" for a name without an answer.
-    func reached(_ name: String) throws -> [String] {
+    func reached(_ name: String) throws -> [String] { try reached(host: "\(name).felt.internal") }
+
+    /// The same for an address that the client has kept, or for a whole name.
+    func reached(host: String) throws -> [String] {
         let script = """
             import socket, sys
             for _ in range(10):
@@ -41,7 +44,7 @@ final class NamedServices {
                     print("unreachable")
                     break
             """
-        let run = try inClient(["python3", "-c", script, "\(name).felt.internal"])
+        let run = try inClient(["python3", "-c", script, host])
         return Set(run.lines).sorted()
     }
 

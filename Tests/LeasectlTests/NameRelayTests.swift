@@ -1,3 +1,4 @@
+import Addressing
 import Testing
 
 @testable import NameService
@@ -33,6 +34,15 @@ import Testing
         answer.echoCookie(of: try message(options: padding + cookie(length: length)))
         let expected = try message(record: address, options: (16...40).contains(length) ? cookie(length: length) : [])
         #expect(answer.bytes == expected.bytes)
+    }
+
+    @Test func `feltd learns an answer's addresses, and no name that would break its line`() throws {
+        let answer = try message("DB.hq.felt.internal", record: address, options: cookie(length: 24))
+        #expect(answer.questionName == "db.hq.felt.internal")
+        #expect(answer.addresses.map(\.description) == ["10.244.1.2"])
+        for name in ["a b.felt.internal", "a\nb.felt.internal"] {
+            #expect(try message(name, code: 3).unansweredName == nil)
+        }
     }
 
     @Test func `an answer loses its IPv6 addresses, and nothing else`() throws {

@@ -8,7 +8,7 @@ package import LeaseLedger
 /// beyond this LAN is heard. A machine that answers gets the time to send its current list.
 package struct ArchivedLists: Sendable {
     /// The relay holds a query for a little longer than this.
-    private static let silenceTime = Duration.milliseconds(2_500)
+    static let silenceTime = Duration.milliseconds(2_500)
     /// A machine that has sent no list by then may have lost it. It replaces the old one as soon as it sees that.
     private static let transferTime = Duration.seconds(15)
     /// Gossip has taken the lists by then, or refused them.

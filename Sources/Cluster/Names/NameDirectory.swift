@@ -32,7 +32,7 @@ package struct NameDirectory: Sendable {
             self.isLive = isLive
         }
 
-        fileprivate var isHeard: Bool { isLive && !isInDoubt }
+        var isHeard: Bool { isLive && !isInDoubt }
     }
 
     /// The names of one machine that this directory uses.

@@ -26,6 +26,7 @@ package struct Goal: Equatable, Sendable {
         let awaitsNames: Bool
         /// The containers' addresses by name. Nil with --no-names.
         let namedAddresses: [String: Set<AnyIPAddress>]?
+        let blockedCalls: Set<NameDiversion.Call>
         let guests: Guests
         let followedDevices: [DeviceLink: DeviceTracker.Memory]
         /// The guests for which the firewall has rules. Only they get routes.
@@ -103,9 +104,10 @@ package struct Goal: Equatable, Sendable {
         _ input: PlanInput, _ guests: GuestPlan?, _ sources: Sources, _ gossip: Gossip, _ options: Routing.Options
     ) -> FirewallPlan {
         let configuration = input.configuration
-        let names = sources.namePort.map {
+        var names = sources.namePort.map {
             NameDiversion(configuration, suffix: configuration.instance.nameSuffix, port: $0, underlay: input.underlay)
         }
+        names?.blockedCalls = sources.blockedCalls
         guard configuration.changesKernel else {
             return FirewallPlan(onlyNames: names, in: configuration.settings.pool.network)
         }

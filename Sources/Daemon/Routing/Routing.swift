@@ -47,6 +47,7 @@ package struct Routing: Sendable {
     /// Until when queries stay held back if no name server starts. It may have been removed or masked since the last boot.
     private let holdsQueriesUntil: Instant?
     private var namedAddresses: [String: Set<AnyIPAddress>]?
+    private var blockedCalls: Set<NameDiversion.Call>
     private var sideInterfaces: [String] = []
     @Indirect private var guestTracker: GuestTracker
     /// Whether no other network or program on this machine conflicts with the network's settings.
@@ -99,6 +100,7 @@ package struct Routing: Sendable {
         namePort = left.namePort
         holdsQueriesUntil = left.holdsQueries ? now + Self.nameServerTime : nil
         namedAddresses = left.namedAddresses
+        blockedCalls = left.blockedCalls
         auditedAt = now
         guestTracker = GuestTracker(left.guests, devices: left.devices, mark: options.firstRecord.guestMark)
         hasChoiceOfUnderlay = attachment.hasChoice && !options.isBound
@@ -148,6 +150,7 @@ package struct Routing: Sendable {
             namePort = port
             feedReconciler(.rulesChanged, moment)
         case .namedAddresses(let addresses): namedAddresses = addresses
+        case .blockedCalls(let calls): blockedCalls = calls
         case .sideInterfaces(let names): sideInterfaces = names
         case .deviceSightings(let sightings): carryOut(guestTracker.note(sightings), moment)
         case .guests(let file): carryOut(guestTracker.read(file, mark: guestMark(gossip)), moment)
@@ -309,8 +312,7 @@ package struct Routing: Sendable {
             auditedAt: auditedAt, underlay: reconciler.underlay,
             sideInterfaces: sideInterfaces, framePort: framePort, namePort: namePort,
             awaitsNames: namePort == nil && holdsQueriesUntil.map { auditedAt < $0 } == true,
-            namedAddresses: namedAddresses,
-            guests: guests,
+            namedAddresses: namedAddresses, blockedCalls: blockedCalls, guests: guests,
             followedDevices: devices.followedDevices,
             guardedGuests: guestTracker.guarded,
             flannelLeases: flannel.leases, flannelGateways: flannel.gateways, plainRoutes: lanes.states,

@@ -55,6 +55,7 @@ extension Routing {
         package var holdsQueries = false
         /// The containers' addresses by name, as in `Input.namedAddresses`. Nil with --no-names.
         package var namedAddresses: [String: Set<AnyIPAddress>]?
+        package var blockedCalls: Set<NameDiversion.Call> = []
         package var guests = GuestReading()
         package var devices = DeviceTracker()
 
@@ -94,6 +95,8 @@ extension Routing {
         case namePort(UInt16)
         /// The addresses of this machine's containers, by name.
         case namedAddresses([String: Set<AnyIPAddress>])
+        /// See `NameDiversion.blockedCalls`.
+        case blockedCalls(Set<NameDiversion.Call>)
         /// Peers' packets for the underlay's address also come in on these interfaces.
         case sideInterfaces([String])
         /// The guests file has been read or written.

@@ -14,8 +14,9 @@ package struct NameFiles: Sendable {
     package let choices: String
     /// Exists while feltd waits for lists after a boot. The relay then holds queries for unknown names.
     package let loading: String
-    /// A pipe through which the relay tells feltd the names that it had no address for, one in each line.
-    private let refusals: String
+    /// Exists while clients may have addresses from before the boot. The relay then reports its answers.
+    package let savedAnswers: String
+    private let reports: String
     /// `SUFFIX PORT`, once queries are diverted.
     package let server: String
 
@@ -38,14 +39,18 @@ package struct NameFiles: Sendable {
         lists = runDirectory + "/name-lists"
         choices = runDirectory + "/name-choices"
         loading = runDirectory + "/names-loading"
-        refusals = runDirectory + "/name-refusals"
+        savedAnswers = runDirectory + "/saved-answers"
+        reports = runDirectory + "/name-refusals"
         server = runDirectory + "/name-server"
     }
 
-    /// Opens the pipe for both directions, so that it works whether or not the other end runs. Makes it if it is missing.
-    package func openRefusals() -> Descriptor? {
-        mkfifo(refusals, 0o600)
-        return try? Descriptor(opening: refusals, flags: O_RDWR | O_NONBLOCK)
+    /// Opens the pipe from the relay to feltd. A line is `NAME` for a query without an answer, or
+    /// `NAME CLIENT ADDRESS…` for an answer.
+    ///
+    /// Opens it for both directions, so that it works whether or not the other end runs. Makes it if it is missing.
+    package func openReports() -> Descriptor? {
+        mkfifo(reports, 0o600)
+        return try? Descriptor(opening: reports, flags: O_RDWR | O_NONBLOCK)
     }
 
     /// The suffix and the port in the file `server`. Nil until queries are diverted.

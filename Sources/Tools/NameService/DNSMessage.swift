@@ -1,3 +1,4 @@
+internal import Addressing
 internal import Inspection
 
 /// A DNS query or answer (RFC 1035 §4.1). Only its header is known to be complete.
@@ -41,14 +42,31 @@ package struct DNSMessage {
     /// Whether the answer is "no such name".
     package var isNameError: Bool { bytes[3] & 0x0F == 3 }
 
-    /// The question's name in lower case, if it asks for an address and this answer has none. A name can exist without
+    /// The `questionName`, if it asks for an address and this answer has none. A name can exist without
     /// an IPv6 address, so only "no such name" counts for that.
     package var unansweredName: String? {
         let labels = questionLabels
         guard number(at: 6) == 0, !isReverseLookup, let end = labels.last?.upperBound, end + 3 <= bytes.count,
             isNameError || number(at: end + 1) == Self.aType
         else { return nil }
-        return labels.map { String(decoding: bytes[$0].dropFirst(), as: UTF8.self) }.joined(separator: ".").lowercased()
+        return questionName
+    }
+
+    /// The question's name in lower case. Nil if it has a space or a control character.
+    var questionName: String? {
+        let name = Array(questionLabels.map { bytes[$0].dropFirst() }.joined(separator: [UInt8(ascii: ".")]))
+        return name.allSatisfy { $0 > UInt8(ascii: " ") } ? String(decoding: name, as: UTF8.self).lowercased() : nil
+    }
+
+    /// The addresses in the answer.
+    var addresses: [AnyIPAddress] {
+        records.prefix(number(at: 6)).compactMap { record in
+            switch record.type {
+            case Self.aType: IPv4Address(networkBytes: bytes[record.data]).map { .v4($0) }
+            case Self.aaaaType: IPv6Address(networkBytes: bytes[record.data]).map { .v6($0) }
+            default: nil
+            }
+        }
     }
 
     /// Whether the question's name ends with `.arpa`.

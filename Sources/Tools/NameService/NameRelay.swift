@@ -10,7 +10,7 @@ internal import StateFiles
 ///
 /// dnsmasq makes all answers. The relay adds what dnsmasq cannot do: it waits for the name of a container that starts
 /// (`OpenQueries`), resolves subdomains and returns a client's cookie (`DNSMessage`), and keeps IPv6 addresses from
-/// WireGuard clients. It tells feltd which names had no answer.
+/// WireGuard clients. It tells feltd which names had no answer, and after a boot who has got which address.
 package enum NameRelay {
     /// `server`, for the signal handler.
     private static nonisolated(unsafe) var parent: pid_t = -1
@@ -89,6 +89,7 @@ private final class Relay {
 
     /// dnsmasq serves no more at once.
     private static let maxConnections = 20
+    private static let maxReported = 1_024
     /// The most datagrams that one socket gets through before the others have their turn.
     private static let batch = 32
     /// A query for the address of in-addr.arpa, which dnsmasq answers by itself (RFC 1035 §4.1).
@@ -99,11 +100,14 @@ private final class Relay {
     private let server: RelaySocket
     private let datagramSockets: [RelaySocket]
     private let listeners: [RelaySocket]
-    /// See `NameFiles.openRefusals`.
-    private let refusals: Descriptor?
+    /// See `NameFiles.openReports`.
+    private let reports: Descriptor?
     private let files: NameFiles
     private var connections: [Connection] = []
     private var veths: VethWatch
+    /// feltd's file, and the answers that it has been told of since that changed. Each report wakes feltd.
+    private var savedAnswers: [UInt8]?
+    private var reported: Set<String> = []
     private var queries = OpenQueries<RelaySocket.Client>()
 
     init(port: UInt16, serverPort: UInt16, files: NameFiles) throws {
@@ -114,7 +118,7 @@ private final class Relay {
         }
         self.serverPort = serverPort
         self.files = files
-        refusals = files.openRefusals()
+        reports = files.openReports()
         veths = try VethWatch()
         listeners = try listen(SOCK_STREAM)
         datagramSockets = try listen(SOCK_DGRAM)
@@ -161,18 +165,34 @@ private final class Relay {
     }
 
     private func passAnswers() {
+        if case let state = try? Files.read(files.savedAnswers), state != savedAnswers {
+            savedAnswers = state
+            reported = []
+        }
         for _ in 0..<(Self.batch * datagramSockets.count) {
             guard let bytes = server.receive() else { return }
             guard let message = DNSMessage(bytes), case (var answer, let client)? = queries.resolve(message, at: .now)
             else { continue }
             // The pipe fills up while feltd has no use for the names.
-            if let name = answer.unansweredName { try? refusals?.write(Array("\(name)\n".utf8)) }
+            if let name = answer.unansweredName { try? reports?.write(Array("\(name)\n".utf8)) }
+            if savedAnswers != nil { report(answer, to: client) }
             // Their tunnel carries only IPv4, so they would call such an address outside it.
             if answer.hasIPv6Addresses, client.interface.map(Instance.isClientDevice) == true {
                 answer.removeIPv6Addresses()
             }
             client.socket.send(answer.bytes, to: client)
         }
+    }
+
+    private func report(_ answer: DNSMessage, to client: RelaySocket.Client) {
+        let addresses = answer.addresses
+        guard !addresses.isEmpty, let name = answer.questionName, let source = client.address.endpoint?.address else {
+            return
+        }
+        let line = "\(name) \(source) \(addresses.map(\.description).sorted().joined(separator: " "))\n"
+        guard !reported.contains(line), (try? reports?.write(Array(line.utf8))) != nil else { return }
+        if reported.count >= Self.maxReported { reported = [] }
+        reported.insert(line)
     }
 
     private func addConnection(from listener: RelaySocket) {

@@ -19,7 +19,8 @@ struct NameDriver {
     private let own: NodeID
     private var store: NameStore
     private var archive: NameArchive
-    private let refusals: RefusedQueries
+    private let reports: RelayReports
+    private var refusals: RefusedQueries
     private let clock = BootClock()
     private var watch: FolderWatch?
     private var last: NameSituation?
@@ -32,6 +33,7 @@ struct NameDriver {
     private var hasFailed = false
 
     private(set) var directory: NameDirectory
+    private(set) var savedAnswers: SavedAnswers
     /// See `MachineNames.uniqueNames`.
     private(set) var machineDNSNames: [IPv4Address: String] = [:]
     /// The encoded list of this machine.
@@ -49,7 +51,12 @@ struct NameDriver {
         self.log = log
         store = NameStore(files: files, suffix: status.suffix)
         archive = NameArchive(stateDirectory: stateDirectory, at: clock.now)
-        refusals = RefusedQueries(files: files, suffix: status.suffix)
+        reports = RelayReports(files: files, suffix: status.suffix)
+        refusals = RefusedQueries(suffix: status.suffix)
+        savedAnswers =
+            Files.entries(of: files.lists).isEmpty
+            ? SavedAnswers(afterBootWith: Set(archive.saved.lists.map(\.stamp.id.author)), at: clock.now)
+            : store.readSavedAnswers()
         directory = NameDirectory(own: own, choices: store.readChoices() ?? archive.saved.choices)
     }
 
@@ -58,7 +65,7 @@ struct NameDriver {
 
     /// Sleeps until a file changes, something is due, or the descriptor becomes readable.
     func sleep(orUntil wakeup: Int32) {
-        let queries = last != nil && directory.hasRefusals ? refusals.number : -1
+        let queries = last != nil && (directory.hasRefusals || !savedAnswers.isEmpty) ? reports.number : -1
         var waited = [wakeup, watch?.number ?? -1, queries].map { pollfd(fd: $0, events: Int16(POLLIN), revents: 0) }
         // A machine can run out of inotify instances. Then the folder is read every second.
         let lacksWatch = last != nil && watch == nil
@@ -66,7 +73,10 @@ struct NameDriver {
         let awaitsWatcher = last?.rules == .forContainers || !store.staleSources.isEmpty
         let polls = hasFailed || lacksWatch || awaitsWatcher
         let now = clock.now
-        let deadlines = [polls ? now + .seconds(1) : nil, directory.nextDeadline, archive.due, refusals.nextDeadline]
+        let deadlines = [
+            polls ? now + .seconds(1) : nil, directory.nextDeadline, archive.due, refusals.nextDeadline,
+            savedAnswers.nextDeadline,
+        ]
         let wait = deadlines.compactMap(\.self).min().map { max(0, ($0 - now).inMilliseconds.rounded(.up)) }
         poll(&waited, nfds_t(waited.count), Int32(wait ?? -1))
     }
@@ -79,10 +89,10 @@ struct NameDriver {
         var problems: [String] = []
         var isRead = false
         let now = clock.now
+        readReports(in: situation.ownSubnets, at: now)
         do throws(SystemFailure) {
             if mayDiffer { try readSources() }
             isRead = mayDiffer
-            refusals.read(answeredBy: directory, at: now)
             let choices = directory.choices
             let changed = directory.update(
                 situation.machines, names: situation.machineNames, awaited: situation.awaited, at: now)
@@ -94,6 +104,9 @@ struct NameDriver {
                 machineHosts = situation.machineNames.hosts(suffix: status.suffix, isTaken: directory.isTaken)
                 machineDNSNames = situation.machineNames.uniqueNames(suffix: status.suffix, isTaken: directory.isTaken)
             }
+            savedAnswers.update(directory, distant: situation.distant, hasUplink: situation.hasUplink, at: now)
+            // First, so that the relay reports every answer from a saved list.
+            try store.write(savedAnswers)
             try store.write(directory, changed: changed, machines: machineHosts)
             if situation.awaited.isEmpty {
                 unlink(files.loading)
@@ -111,12 +124,22 @@ struct NameDriver {
         status.disputed = situation.disputes.words(suffix: status.suffix).map { [$0] }
         last = situation
         hasFailed = !problems.isEmpty
-        problems = (problems + fileProblems + directory.problems + lineProblems).prefix(Self.maxProblems).map(\.shown)
+        problems += fileProblems + savedAnswers.problems(in: directory, own: own) + directory.problems + lineProblems
+        problems = problems.prefix(Self.maxProblems).map(\.shown)
         for problem in problems where !status.problems.contains(problem) { log.warning(problem, id: "names-skipped") }
         status.problems = problems
         status.isAtFault = hasFailed || !fileProblems.isEmpty ? true : nil
         status.total = directory.count
         status.own = directory.listings[own]?.entries.count ?? 0
+    }
+
+    /// Call this before the directory changes, because that has given the answers.
+    private mutating func readReports(in subnets: [AnyIPBlock], at now: Instant) {
+        let (unanswered, answers) = reports.read()
+        refusals.note(unanswered, answeredBy: directory, at: now)
+        for answer in answers {
+            savedAnswers.note(answer.address, for: answer.name, to: answer.client, in: subnets, from: directory)
+        }
     }
 
     private mutating func readSources() throws(SystemFailure) {

@@ -48,6 +48,19 @@ struct NameStore {
         (try? Files.read(files.choices, limit: NameArchive.maxBytes)).flatMap(NameSnapshot.init(encoded:))?.choices
     }
 
+    /// The state that an earlier instance has saved since the boot.
+    func readSavedAnswers() -> SavedAnswers {
+        SavedAnswers(text: String(decoding: (try? Files.read(files.savedAnswers)) ?? [], as: UTF8.self))
+    }
+
+    func write(_ answers: SavedAnswers) throws(SystemFailure) {
+        if answers.isEmpty {
+            unlink(files.savedAnswers)
+        } else {
+            try NameFiles.replace(files.savedAnswers, with: Array(answers.text.utf8))
+        }
+    }
+
     /// Reads names.d.
     /// - Returns: why some of its files cannot be read.
     mutating func readSources() -> [String] {

@@ -1,6 +1,7 @@
 internal import Addressing
 internal import CLinux
 internal import ControlAPI
+internal import Dataplane
 internal import Glibc
 internal import Gossip
 internal import LeaseLedger
@@ -23,6 +24,7 @@ final class NameWorker: Sendable {
         var machineDNSNames: [IPv4Address: String] = [:]
         var ownList: [UInt8] = []
         var namedAddresses: [String: Set<AnyIPAddress>] = [:]
+        var blockedCalls: Set<NameDiversion.Call> = []
     }
 
     /// The pause between two rounds, so that a script that writes continuously costs little.
@@ -50,6 +52,8 @@ final class NameWorker: Sendable {
     var ownList: [UInt8] { state.withLock { $0.ownList } }
     /// See `NameDriver`.
     var namedAddresses: [String: Set<AnyIPAddress>] { state.withLock { $0.namedAddresses } }
+    /// See `SavedAnswers`.
+    var blockedCalls: Set<NameDiversion.Call> { state.withLock { $0.blockedCalls } }
     /// The port to which an earlier instance has diverted queries. dnsmasq outlives feltd, and keeps that port until it
     /// is restarted itself.
     var inheritedPort: UInt16? { isEnabled ? files.diverted?.port : nil }
@@ -67,11 +71,19 @@ final class NameWorker: Sendable {
         return addresses
     }
 
+    /// Reads the calls that an earlier instance has blocked, so that a restart lets none of them pass.
+    func readBlockedCalls() -> Set<NameDiversion.Call> {
+        guard let suffix = status?.suffix else { return [] }
+        let calls = NameStore(files: files, suffix: suffix).readSavedAnswers().rules
+        state.withLock { $0.blockedCalls = calls }
+        return calls
+    }
+
     /// Call this before dnsmasq starts: it never looks again for a folder that was missing, nor does the relay for its
     /// pipe, and the thread makes them only once the node is ready.
     func makeServersFiles() throws(SystemFailure) {
         try Files.makeDirectories(files.hosts)
-        _ = files.openRefusals()
+        _ = files.openReports()
     }
 
     /// Starts the thread. With --no-names, only withdraws the names of an earlier instance.
@@ -79,7 +91,7 @@ final class NameWorker: Sendable {
     ///   - restore: receives the lists of the run directory, and those of the archive. No file is changed before the
     ///     first `update`, which must include the former.
     ///   - publish: called when `ownList` has changed.
-    ///   - readdress: called when `namedAddresses` has changed.
+    ///   - readdress: called when `namedAddresses` or `blockedCalls` has changed.
     func start(
         own: NodeID, log: Logger, restore: @escaping @Sendable ([SignedDocument], [SignedDocument]) async -> Void,
         publish: @escaping @Sendable () async -> Void, readdress: @escaping @Sendable () async -> Void = {}
@@ -141,11 +153,21 @@ final class NameWorker: Sendable {
             state.withLock { $0.namedAddresses = addresses }
             Task { await readdress() }
         }
+        if case let calls = driver.savedAnswers.rules, calls != blockedCalls {
+            state.withLock { $0.blockedCalls = calls }
+            Task { await readdress() }
+        }
         state.withLock { [directory = driver.directory, status = driver.status, names = driver.machineDNSNames] state in
             state.machineDNSNames = names
             state.directory = directory
             state.status = status
         }
         return true
+    }
+}
+
+extension SavedAnswers {
+    fileprivate var rules: Set<NameDiversion.Call> {
+        Set(blocked.map { NameDiversion.Call(client: $0.client, address: $0.address) })
     }
 }

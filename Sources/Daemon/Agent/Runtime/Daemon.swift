@@ -521,7 +521,10 @@ actor Daemon {
 
     private func readOwnNames() { feed(.gossip(.publish(.names, context.names.ownList))) }
 
-    private func readNamedAddresses() { feed(.routing(.namedAddresses(context.names.namedAddresses))) }
+    private func readNamedAddresses() {
+        feed(.routing(.namedAddresses(context.names.namedAddresses)))
+        feed(.routing(.blockedCalls(context.names.blockedCalls)))
+    }
 }
 
 /// Why a daemon has ended.

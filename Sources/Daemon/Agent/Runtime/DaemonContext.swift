@@ -50,6 +50,7 @@ struct DaemonContext: Sendable {
         left.namePort = names.inheritedPort
         if configuration.hasNames {
             left.holdsQueries = BootRules(path: StateDirectory(ofDatabase: store.path)[.bootRules]).read().holdsQueries
+            left.blockedCalls = names.readBlockedCalls()
             left.namedAddresses = start.isManaged ? names.readNamedAddresses(on: setup.firstRecord.name) : [:]
         }
         left.guests = guests

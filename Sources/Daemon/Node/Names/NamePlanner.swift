@@ -20,6 +20,9 @@ package struct NameSituation: Equatable, Sendable {
     package var disputes = DisputedNames()
     /// See `ArchivedLists.awaited`.
     package var awaited: Set<NodeID> = []
+    /// The members beyond the LAN, and whether any of them is heard.
+    package var distant: Set<NodeID> = []
+    package var hasUplink = false
     package var rules = Rules.unmanaged
     /// The containers that the rules name on this machine.
     package var openedNames: Set<String> = []
@@ -132,13 +135,15 @@ struct NamePlanner: Sendable {
         let pool = routing.usableIPv6Pool(gossip)
         let named = ledger.table.policy?.containers(on: gossip.nodeID)
         let disputes = DisputedNames(ledger.table)
+        let distant = Set(gossip.members.all.keys.filter { !gossip.sharesLAN(with: $0) })
         return .update(
             NameSituation(
                 ownName: ledger.own.name, ownSubnets: ledger.own.subnets(beside: ledger.heldClaim?.subnet, in: pool),
                 guests: routing.guestPlan(gossip)?.nameEntries(routing.devices) ?? [],
                 machines: Self.machines(gossip, ledger, pool, isLive),
                 machineNames: Self.machineNames(gossip, ledger, without: disputes, isLive), disputes: disputes,
-                awaited: archived.awaited(beside: gossip.documents(of: .names), at: now),
+                awaited: archived.awaited(beside: gossip.documents(of: .names), at: now), distant: distant,
+                hasUplink: distant.contains { gossip.isLive($0) && !gossip.isInDoubt($0) },
                 rules: named.map { $0.isEmpty ? .forMachine : .forContainers } ?? .unmanaged, openedNames: named ?? []))
     }
 

@@ -5,6 +5,18 @@ package import Netlink
 /// The nftables table that sends DNS queries for Felt's suffix and for the cluster's reverse zones to this machine's
 /// dnsmasq, whichever server they were meant for. Other queries pass unchanged, so they work whether or not Felt does.
 package struct NameDiversion: Hashable, Sendable {
+    /// The connections from a client to an address.
+    package struct Call: Hashable, Sendable {
+        /// Nil for every client.
+        let client: AnyIPAddress?
+        let address: AnyIPAddress
+
+        package init(client: AnyIPAddress?, address: AnyIPAddress) {
+            self.client = client
+            self.address = address
+        }
+    }
+
     private let table: String
     package let suffix: String
     package let port: UInt16
@@ -16,6 +28,8 @@ package struct NameDiversion: Hashable, Sendable {
     /// chains saves every packet some time.
     package var untracking = Untracking()
     package var counters: ConnectionCounters?
+    /// The calls to addresses that clients have got from saved names, and that may be other containers' by now.
+    package var blockedCalls: Set<Call> = []
 
     private static let untrackingNote = "VXLAN needs no tracking"
     /// A runtime may forward a container's query through the bridge of another of its networks.
@@ -151,8 +165,23 @@ package struct NameDiversion: Hashable, Sendable {
             Self.chain("reverse", diverting: reverse),
             Self.chain("suffix", diverting: QueryPattern.all(ofSuffix: suffix)),
         ]
-        let all = chains + (tries?.chains(.tried) ?? [])
+        let all = chains + blocking + (tries?.chains(.tried) ?? [])
         return TableContents(network: network, counters: ConnectionCounters.names(in: all), chains: all, family: "inet")
+    }
+
+    /// Comes behind the `ConnectionCounters`, so that no other firewall gets the blame.
+    private var blocking: [TableContents.Chain] {
+        guard !blockedCalls.isEmpty else { return [] }
+        let rules = blockedCalls.map { call in
+            let ip = call.address.family.keyword
+            let source = call.client.map { "\(ip) saddr \($0) " } ?? ""
+            return "\(ip) daddr \(call.address) \(source)ct direction original drop"
+        }
+        return [
+            .init(
+                name: "saved", hook: "filter hook postrouting priority srcnat - 5", rules: rules.sorted(),
+                notes: rules.map { _ in "a saved address that no current list confirms" })
+        ]
     }
 
     /// The rules that count the queries of this network's containers.

@@ -80,7 +80,7 @@ FORMER_IMAGE = .build/former/$(lastword $(FORMER))/.build/image
 test-image: image machine-deps runtimes $(FORMER_DEB) ## the guide's page for the image
 	for part in create join mistakes resolver host boot podman; do $(TEST_IMAGE) $$part || exit; done
 	$(MAKE) --directory .build/former/$(lastword $(FORMER)) image
-	FELT_FORMER_IMAGE=$(FORMER_IMAGE) $(TEST_IMAGE) upgrade
+	for part in upgrade firewalld podman_upgrade; do FELT_FORMER_IMAGE=$(FORMER_IMAGE) $(TEST_IMAGE) $$part || exit; done
 	Integration/Containers/unpack-oldest .build/oldest-docker docker
 	Integration/Containers/unpack-debian $(DOCKER_SUITE) .build/new-docker docker
 	for docker in oldest new; do FELT_DOCKER=.build/$$docker-docker $(TEST_IMAGE) boot || exit; done

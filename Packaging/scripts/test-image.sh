@@ -12,6 +12,8 @@
 #                 boot:   passes no cleartext and no stranger at a boot, however late Felt's container starts
 #                 upgrade: the same with VXLAN, after an upgrade from the image in the folder FELT_FORMER_IMAGE
 #                 podman: the same on a host with podman
+#                 firewalld: upgrades from that image on a host with firewalld, under traffic
+#                 podman_upgrade: the same on a host with podman
 #                 default: creates a cluster without a setting, which must encrypt. The kernel must have WireGuard
 #                 nat:    joins from behind NAT, and requires encryption. The kernel must have WireGuard
 # FELT_DOCKER names a folder in which another version of Docker is unpacked, for the machine with the image.
@@ -194,6 +196,13 @@ status_names() { # problem
     { leasectl status -o json || true; } | grep -q "\"$1\"" && fails leasectl status
 }
 
+# Ends the container `steady`, which pings machine 1.
+expect_no_ping_lost() {
+    on 2 'docker kill --signal INT steady >/dev/null; docker logs steady; docker rm --force steady' |
+        awk -F 'seq=' '/packets transmitted/ { exit } NF == 2 { count++; last = $2 + 0 }
+            END { print "         " count " of " last + 1 " pings were answered"; exit count < 10 || count != last + 1 }'
+}
+
 # Replaces the running image with the one in the page's folder.
 upgrade_under_traffic() { # command that waits until the machine works
     local known before
@@ -210,9 +219,8 @@ upgrade_under_traffic() { # command that waits until the machine works
     "$@"
     on 1 'docker exec web1 busybox touch /done'
     until_true on 1 'docker exec web1 busybox sh -c "[ -e /ended ] && [ -s /sent ] && busybox cmp /sent /echoed"'
-    on 2 'docker kill --signal INT steady >/dev/null; docker logs steady; docker rm --force steady stream' |
-        awk -F 'seq=' '/packets transmitted/ { exit } NF == 2 { count++; last = $2 + 0 }
-            END { print "         " count " of " last + 1 " pings were answered"; exit count < 10 || count != last + 1 }'
+    expect_no_ping_lost
+    on 2 'docker rm --force stream >/dev/null'
     [ "$(identity)" = "$known" ] || fail "the identity has changed"
     step "no ping was lost, a TCP connection has lasted, and the identity is the same"
 }
@@ -763,7 +771,43 @@ part_upgrade() {
 # Whether there is exactly one plugin, and it has another name.
 guard_is_not() { [ "$(guard | wc -l)" = 1 ] && [ "$(guard)" != "$1" ]; }
 
-part_podman() {
+# firewalld drops packets while it reloads, so only the TCP connection spans that.
+leave_trusted_zone() {
+    until_true fetches 2 web1
+    expect_no_ping_lost
+    quietly on 1 'firewall-cmd --permanent --zone=trusted --remove-source=10.244.0.0/16'
+    follow firewalld
+    expect_working "the page's commands replace the zone"
+    run 2 steady "ping -i 0.1 $(address_of 1 web1)"
+    sleep 2
+}
+
+part_firewalld() {
+    local call
+    provide former
+    boot 1
+    boot 2
+    # As on the page of 0.5.1.
+    quietly on 1 'systemctl enable --now firewalld; firewall-cmd --permanent --add-port=8472-8473/udp
+        firewall-cmd --permanent --zone=trusted --add-source=10.244.0.0/16; firewall-cmd --reload'
+    install_image
+    start_package --backend vxlan
+    follow join "TOKEN=$(on 2 'leasectl token')"
+    serve 1 web1
+    start_stranger
+    expect_working "the last release runs beside firewalld"
+    on 1 'systemd-run --quiet busybox httpd -f -p 81 -h /etc'
+    call="docker exec web2 busybox timeout 5 busybox wget -qO- http://$(address_of 1 web1 | cut -d. -f-3).1:81/hostname"
+    until_true on 2 "$call"
+
+    provide current
+    upgrade_under_traffic leave_trusted_zone
+    refuses 2 "$call"
+    restart_machine
+    expect_working "the host's own port is closed now, and the machine boots"
+}
+
+prepare_podman() {
     engine=podman
     boot 1
     boot 2
@@ -777,6 +821,32 @@ END
     start_docker 2
     start_package --backend vxlan --ipv6
     quietly on 1 'tar -C /usr -c bin/busybox | podman import - busybox'
+}
+
+part_podman_upgrade() {
+    local settings
+    provide former
+    prepare_podman
+    settings="export FELTD_IPV6=true FELTD_JOIN=$(on 2 'leasectl token')"
+    # The last release has no unit.
+    quietly nas "$settings; mkdir -p /run/felt /run/flannel; $(block "$page" "image podman" | grep -v guard)"
+    until_true on 1 'grep IPV6 /run/flannel/subnet.env'
+    follow 'podman network'
+    start_containers
+    run 2 steady "ping -i 0.1 $(addresses_of 1 web1 | cut -d' ' -f1)"
+    provide current
+    follow podman "$settings"
+    until_true on 1 "podman exec felt leasectl status && podman exec felt leasectl --version |
+        grep -xF '$(on 2 'leasectl --version')'"
+    expect_no_ping_lost
+    quietly on 1 'podman update --restart no felt'
+    boot_without_feltd
+    expect_guarded "a boot without feltd after the upgrade"
+    start_feltd
+}
+
+part_podman() {
+    prepare_podman
     follow podman "export FELTD_IPV6=true FELTD_JOIN=$(on 2 'leasectl token')"
     until_true on 1 'grep IPV6 /run/flannel/subnet.env'
     follow 'podman network'

@@ -21,7 +21,7 @@ package struct SavedAnswers: Equatable, Sendable {
 
     /// The machines whose lists may be outdated.
     private var unconfirmed: Set<NodeID> = []
-    /// For those that are heard, when their current lists will have arrived.
+    /// For each unconfirmed machine that is heard, the time by which its current list will have arrived.
     private var confirmations: [NodeID: Instant] = [:]
     /// If there is an uplink before this time, no saved list comes into use.
     private var silenceEnd: Instant?

@@ -14,7 +14,7 @@ struct RefusedQueries {
 
     var nextDeadline: Instant? { expiry.values.min() }
 
-    /// - Parameter directory: the one that had no answer for these names.
+    /// - Parameter directory: the directory as it was when the queries got no answer.
     mutating func note(_ names: Set<ScopedName>, answeredBy directory: NameDirectory, at now: Instant) {
         for name in names where expiry.count < Self.maxNames || expiry[name] != nil {
             if directory.refusal(of: name, suffix: suffix) != nil { expiry[name] = now + Self.memory }

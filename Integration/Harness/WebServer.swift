@@ -89,7 +89,7 @@ final class WebServer {
         // The sandbox does not work for root. The browser has its own profile, so that it leaves nothing behind.
         let options = [
             "--headless=new", "--no-sandbox", "--disable-gpu", "--hide-scrollbars", "--disable-dev-shm-usage",
-            "--user-data-dir=\(folder)/chromium", "--force-device-scale-factor=1", "--timeout=5000",
+            "--user-data-dir=\(folder)/chromium", "--force-device-scale-factor=1", "--timeout=60000",
             "--screenshot=\(path)", "--window-size=\(width),\(height)",
             "--blink-settings=preferredColorScheme=\(name.contains("dark") ? 0 : 1)",
         ]

@@ -39,6 +39,9 @@ package final class NameQuery {
         case ipv6Address = 28
     }
 
+    /// The relay knows Felt's own tests by this. No program keeps their answers.
+    package static let id: UInt16 = 0xFE17
+
     private let socket: Descriptor
     private let length: Int
     private let deadline = ContinuousClock.now + .seconds(1)
@@ -47,7 +50,7 @@ package final class NameQuery {
     /// Sends the query over UDP. Returns nil if there is no route to the server.
     package init?(_ kind: Kind = .address, of name: String, to server: String, port: UInt16 = 53) {
         guard let socket = Self.connected(to: server, port: port) else { return nil }
-        var query: [UInt8] = [0, 1, 1, 0, 0, 1, 0, 0, 0, 0, 0, 0]
+        var query: [UInt8] = [UInt8(Self.id >> 8), UInt8(Self.id & 0xFF), 1, 0, 0, 1, 0, 0, 0, 0, 0, 0]
         for label in name.split(separator: ".") { query += [UInt8(clamping: label.utf8.count)] + label.utf8 }
         query += [0, 0, kind.rawValue, 0, 1]
         isSent = send(socket.number, query, query.count, 0) > 0

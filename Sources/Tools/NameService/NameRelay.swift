@@ -2,6 +2,7 @@ internal import Addressing
 internal import ControlAPI
 internal import Dataplane
 package import Glibc
+internal import Inspection
 internal import Netlink
 internal import POSIX
 internal import StateFiles
@@ -175,7 +176,7 @@ private final class Relay {
             else { continue }
             // The pipe fills up while feltd has no use for the names.
             if let name = answer.unansweredName { try? reports?.write(Array("\(name)\n".utf8)) }
-            if savedAnswers != nil { report(answer, to: client) }
+            if savedAnswers != nil, answer.id != NameQuery.id { report(answer, to: client) }
             // Their tunnel carries only IPv4, so they would call such an address outside it.
             if answer.hasIPv6Addresses, client.interface.map(Instance.isClientDevice) == true {
                 answer.removeIPv6Addresses()

@@ -113,6 +113,8 @@ package struct Gossip: Sendable {
         storage.parts.paths.peers.works(node) && storage.parts.paths.peers.destination(of: node)?.forwarding == nil
     }
     package func sharesLAN(with node: NodeID) -> Bool { storage.parts.paths.peers.sharesLAN(with: node) }
+    /// See `PeerPaths.directEndpoint`.
+    package func directEndpoint(of node: NodeID) -> Endpoint? { storage.parts.paths.peers.directEndpoint(of: node) }
     package func roundTrip(to node: NodeID) -> RoundTrip { storage.parts.paths.peers.roundTrip(to: node) }
     /// The translated endpoints at which peers see this node, the latest first.
     package var observedEndpoints: [Endpoint] { storage.parts.paths.peers.observedEndpoints }

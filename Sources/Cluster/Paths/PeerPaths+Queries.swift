@@ -29,7 +29,7 @@ extension PeerPaths {
     /// Whether this node and the peer share a LAN, and one of them is metered.
     package func isNear(_ node: NodeID) -> Bool { rows[node]?.metering == .near }
 
-    /// The endpoint at which a metered node reaches a member outside its LAN without its contact. Nil if none is known.
+    /// The endpoint at which a member outside the LAN is reached without a contact or a relay. Nil if none is known.
     package func directEndpoint(of node: NodeID) -> Endpoint? { rows[node]?.directEndpoint(in: surroundings) }
 
     package func roundTrip(to node: NodeID) -> RoundTrip {

@@ -130,6 +130,7 @@ package struct Node: Sendable {
             continueStop()
         case .namesRestored(let hasLists, let archived): feedNames(.restored(hasLists: hasLists, archived: archived))
         case .namesAdded: feedNames(.added)
+        case .portsProbed(let isRefused): feedNames(.probed(isRefused: isRefused))
         }
         if answered == nil { runCommands() }
         defer { effects = [] }
@@ -747,6 +748,7 @@ package struct Node: Sendable {
         case .restore: effects.append(.restoreNames)
         case .update(let situation): effects.append(.updateNames(situation))
         case .add(let lists): effects.append(.addNames(lists))
+        case .probe(let endpoints): effects.append(.probePorts(endpoints))
         case nil: break
         }
     }

@@ -62,6 +62,8 @@ extension Node {
         case namesRestored(hasLists: Bool, archived: [SignedDocument])
         /// The result of `addNames`.
         case namesAdded
+        /// The result of `probePorts`: whether any of them is closed.
+        case portsProbed(isRefused: Bool)
     }
 
     /// Carry effects out in their order. Results that are known at once become inputs after the last effect, again in
@@ -148,6 +150,8 @@ extension Node {
         case updateNames(NameSituation)
         /// Pass these lists to gossip.
         case addNames([SignedDocument])
+        /// Send a datagram to each of these UDP ports, and wait a second for a refusal.
+        case probePorts([Endpoint])
     }
 
     package enum End: Sendable {

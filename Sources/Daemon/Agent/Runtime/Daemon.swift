@@ -270,6 +270,7 @@ actor Daemon {
         case .restoreNames: restoreNames()
         case .updateNames(let situation): context.names.update(situation)
         case .addNames(let lists): Task { await addNames(lists, then: .namesAdded) }
+        case .probePorts(let endpoints): Task { await probePorts(endpoints) }
         }
     }
 
@@ -517,6 +518,11 @@ actor Daemon {
     private nonisolated func addNames(_ lists: [SignedDocument], then input: Node.Input) async {
         for list in lists { await feed(.gossip(.document(list))) }
         await feed(input)
+    }
+
+    private func probePorts(_ endpoints: [Endpoint]) async {
+        let isRefused = await Threads.run { ClosedPorts.exist(among: endpoints) }
+        feed(.portsProbed(isRefused: isRefused))
     }
 
     private func readOwnNames() { feed(.gossip(.publish(.names, context.names.ownList))) }

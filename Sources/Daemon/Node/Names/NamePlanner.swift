@@ -20,8 +20,9 @@ package struct NameSituation: Equatable, Sendable {
     package var disputes = DisputedNames()
     /// See `ArchivedLists.awaited`.
     package var awaited: Set<NodeID> = []
-    /// The members beyond the LAN, and whether any of them is heard.
+    /// The members beyond the LAN.
     package var distant: Set<NodeID> = []
+    /// See `ArchivedLists.hasUplink`.
     package var hasUplink = false
     package var rules = Rules.unmanaged
     /// The containers that the rules name on this machine.
@@ -37,6 +38,8 @@ struct NamePlanner: Sendable {
         case restored(hasLists: Bool, archived: [SignedDocument])
         /// Gossip has the lists of `Effect.add`.
         case added
+        /// The result of `Effect.probe`.
+        case probed(isRefused: Bool)
         case listsChanged
         /// Owners, the roster or the guests have changed.
         case changed
@@ -51,6 +54,8 @@ struct NamePlanner: Sendable {
         case update(NameSituation)
         /// Pass these lists to gossip, and then give `added`.
         case add([SignedDocument])
+        /// Find out whether any of these ports is closed, and then give `probed`.
+        case probe([Endpoint])
     }
 
     private enum Phase { case new, restoring, running }
@@ -81,6 +86,8 @@ struct NamePlanner: Sendable {
 
     var nextDeadline: Instant? { deadlines.min() }
 
+    private static let maxProbes = 16
+
     private var deadlines: [Instant] = []
     private var archived = ArchivedLists()
     private var phase = Phase.new
@@ -107,6 +114,7 @@ struct NamePlanner: Sendable {
             archived = ArchivedLists(lists, beside: gossip.documents(of: .names), at: now)
             deadlines = archived.deadlines + (hasLists || !lists.isEmpty ? [graceEnd] : [])
         case .added: additions -= 1
+        case .probed(let isRefused): archived.endProbe(isRefused: isRefused)
         case .listsChanged: guard additions == 0 else { return nil }
         case .changed: break
         case .peersChanged(let nodes):
@@ -119,9 +127,12 @@ struct NamePlanner: Sendable {
             guard hasChanged else { return nil }
         case .tick:
             deadlines.removeAll { $0 <= now }
-            let heard = Set(gossip.members.all.keys.filter { gossip.isLive($0) && !gossip.isInDoubt($0) })
+            if archived.beginProbe(hasUplink: hasUplink(gossip), at: now) {
+                let endpoints = gossip.distantMembers.sorted().compactMap(gossip.directEndpoint)
+                return .probe(Array(endpoints.prefix(Self.maxProbes)))
+            }
             let due = archived.due(
-                beside: gossip.documents(of: .names), at: now, heard: heard, sharesLAN: gossip.sharesLAN)
+                beside: gossip.documents(of: .names), at: now, heard: gossip.heardMembers, sharesLAN: gossip.sharesLAN)
             if !due.isEmpty {
                 additions += 1
                 return .add(due)
@@ -135,16 +146,19 @@ struct NamePlanner: Sendable {
         let pool = routing.usableIPv6Pool(gossip)
         let named = ledger.table.policy?.containers(on: gossip.nodeID)
         let disputes = DisputedNames(ledger.table)
-        let distant = Set(gossip.members.all.keys.filter { !gossip.sharesLAN(with: $0) })
         return .update(
             NameSituation(
                 ownName: ledger.own.name, ownSubnets: ledger.own.subnets(beside: ledger.heldClaim?.subnet, in: pool),
                 guests: routing.guestPlan(gossip)?.nameEntries(routing.devices) ?? [],
                 machines: Self.machines(gossip, ledger, pool, isLive),
                 machineNames: Self.machineNames(gossip, ledger, without: disputes, isLive), disputes: disputes,
-                awaited: archived.awaited(beside: gossip.documents(of: .names), at: now), distant: distant,
-                hasUplink: distant.contains { gossip.isLive($0) && !gossip.isInDoubt($0) },
+                awaited: archived.awaited(beside: gossip.documents(of: .names), at: now),
+                distant: gossip.distantMembers, hasUplink: hasUplink(gossip),
                 rules: named.map { $0.isEmpty ? .forMachine : .forContainers } ?? .unmanaged, openedNames: named ?? []))
+    }
+
+    private func hasUplink(_ gossip: Gossip) -> Bool {
+        archived.hasUplink(heard: gossip.heardMembers, sharesLAN: gossip.sharesLAN)
     }
 
     /// A list counts only for a subnet that its author owns, and not once a later installation has the author's name.
@@ -247,6 +261,9 @@ extension [GossipEffect] {
 }
 
 extension Gossip {
+    fileprivate var heardMembers: Set<NodeID> { Set(members.all.keys.filter { isLive($0) && !isInDoubt($0) }) }
+    fileprivate var distantMembers: Set<NodeID> { Set(members.all.keys.filter { !sharesLAN(with: $0) }) }
+
     /// See `NameDirectory.Machine.isInDoubt`.
     fileprivate func isInDoubt(_ node: NodeID) -> Bool {
         isAssumed(node) || [.suspect, .unreachable].contains(members[node]?.liveness)

@@ -23,12 +23,18 @@ private struct BootedShop {
         try hear("10.244.2.2 blog\n10.244.2.3 admin", isHeard: false)
     }
 
-    var blocked: [String] { answers.blocked.map { "\($0.client?.description ?? "any") \($0.address)" }.sorted() }
-    var problems: [String] { answers.problems(in: directory, own: own) }
+    var blocked: [String] { Self.words(answers.blocked) }
+    var exempt: [String] { Self.words(answers.exempt) }
+    var blocks: [String] { answers.blocks(in: directory) }
+    var problems: [String] { answers.problems(in: directory) }
     var isIdle: Bool { answers.isEmpty && answers.nextDeadline == nil }
 
+    private static func words(_ calls: Set<SavedAnswers.Call>) -> [String] {
+        calls.map { "\($0.client?.description ?? "any") \($0.address)" }.sorted()
+    }
+
     private mutating func list(_ text: String, of node: NodeID, subnet: Int) throws {
-        let subnets = [try AnyIPBlock(parsing: "10.244.\(subnet).0/24")]
+        let subnets = try ["10.244.\(subnet).0/24", "fd12:0:0:\(subnet)::/64"].map { try AnyIPBlock(parsing: $0) }
         let body = NameList(sources: ["": text], in: subnets).encoded
         let document = SignedDocument(DocumentID(.names, author: node), generation: 1, counter: 1, body: body) { _ in
             Array(repeating: 0, count: SignedRecord.signatureLength)
@@ -36,8 +42,13 @@ private struct BootedShop {
         machines[node] = .init(list: document, name: node == own ? "shop" : "hq", subnets: subnets, isLive: true)
     }
 
-    mutating func hear(_ text: String, isHeard: Bool = true, isMetered: Bool = false) throws {
-        try list(text, of: hq, subnet: 2)
+    mutating func run(_ text: String) throws {
+        try list(text, of: own, subnet: 1)
+        wait(0)
+    }
+
+    mutating func hear(_ text: String, subnet: Int = 2, isHeard: Bool = true, isMetered: Bool = false) throws {
+        try list(text, of: hq, subnet: subnet)
         machines[hq]?.isInDoubt = !isHeard
         machines[hq]?.delay = NewsDelay(isHereMetered: isMetered)
         wait(0)
@@ -154,8 +165,69 @@ private struct BootedShop {
         shop.wait(5)
         shop.restart()
         #expect(shop.blocked == ["any 10.244.2.2"])
-        try shop.answer("admin.hq", with: "10.244.2.2")
+        try shop.answer("admin.hq", with: "10.244.2.2", to: source)
         #expect(shop.isIdle)
+    }
+
+    @Test(arguments: [0, 5]) func `a container's query opens an address that is blocked for all only to itself`(
+        delay: Int
+    ) throws {
+        var shop = try BootedShop()
+        try shop.answer("blog.hq", with: "10.244.2.2", to: "127.0.0.1")
+        try shop.hear(swapped)
+        shop.wait(delay)
+        try shop.answer("admin.hq", with: "10.244.2.2")
+        shop.wait(5)
+        shop.restart()
+        #expect(shop.blocked == ["any 10.244.2.2"])
+        #expect(shop.exempt == ["10.244.1.2 10.244.2.2"])
+        #expect(shop.problems.count == 1)
+        try shop.answer("admin.hq", with: "10.244.2.2", to: "127.0.0.1")
+        shop.wait(0)
+        #expect(shop.isIdle)
+    }
+
+    @Test(arguments: ["10.244.1.3", "fd12:0:0:1::3"])
+    func `an IPv6 address is blocked for the container that has asked for it over IPv4`(source: String) throws {
+        var shop = try BootedShop()
+        try shop.hear("fd12:0:0:2::2 blog", isHeard: false)
+        try shop.answer("blog.hq", with: "fd12:0:0:2::2", to: "10.244.1.3")
+        #expect(shop.blocked == ["any fd12:0:0:2::2"], "until the container is listed")
+        try shop.run("10.244.1.2 web-1 web\n10.244.1.3 web-2 web\nfd12:0:0:1::2 web-1 web\nfd12:0:0:1::3 web-2 web")
+        try shop.hear("fd12:0:0:2::2 admin\nfd12:0:0:2::3 blog")
+        shop.wait(5)
+        for other in ["10.244.1.2", "fd12:0:0:1::2", "127.0.0.1"] {
+            try shop.answer("admin.hq", with: "fd12:0:0:2::2", to: other)
+        }
+        #expect(shop.blocked == ["fd12:0:0:1::3 fd12:0:0:2::2"])
+        try shop.answer("admin.hq", with: "fd12:0:0:2::2", to: source)
+        #expect(shop.isIdle)
+    }
+
+    @Test func `the machine's resolver ends the block of a container that was never listed`() throws {
+        var shop = try BootedShop()
+        try shop.hear("fd12:0:0:2::2 blog", isHeard: false)
+        for client in ["10.244.1.8", "10.244.1.9"] { try shop.answer("blog.hq", with: "fd12:0:0:2::2", to: client) }
+        try shop.hear("fd12:0:0:2::2 admin")
+        shop.wait(5)
+        #expect(shop.blocks.count == 1)
+        try shop.answer("admin.hq", with: "fd12:0:0:2::2", to: "127.0.0.1")
+        #expect(shop.isIdle)
+    }
+
+    @Test func `every block is listed, and a name that has another address warns`() throws {
+        var shop = try BootedShop()
+        try shop.answer("blog.hq", with: "10.244.2.2")
+        let start = "10.244.2.2, the saved address of blog, is blocked for nginx until"
+        #expect(shop.blocks == ["\(start) feltd on \(quoted("hq")) confirms it"])
+        try shop.hear("10.244.2.2 admin")
+        shop.wait(5)
+        #expect(shop.blocks == ["\(start) nginx resolves the name that has it now"])
+        #expect(shop.problems == [])
+        try shop.hear("10.244.3.2 blog", subnet: 3)
+        #expect(shop.blocked == ["10.244.1.2 10.244.2.2"], "for the subnet's next owner")
+        #expect(shop.blocks.count == 1)
+        #expect(shop.problems.count == 1)
     }
 
     @Test func `an address that nobody has got from a saved list is not blocked`() throws {

@@ -78,7 +78,7 @@ package struct NameDirectory: Sendable {
     package static let maxAddresses = 16
     package static let maxIPv6Addresses = 10
 
-    private let own: NodeID
+    let own: NodeID
     package private(set) var listings: [NodeID: Listing] = [:]
     /// The choices for the names that may be ambiguous, or were so a short time ago.
     package private(set) var choices: [ScopedName: NameChoice]

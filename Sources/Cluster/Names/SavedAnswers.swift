@@ -9,14 +9,27 @@ package import LeaseLedger
 package struct SavedAnswers: Equatable, Sendable {
     /// The calls from a container to an address.
     package struct Call: Hashable, Sendable {
-        /// Nil for every caller. This machine's own resolver may have asked for any of them.
+        /// Nil for every caller.
         package let client: AnyIPAddress?
         package let address: AnyIPAddress
     }
 
     private struct Answer: Hashable {
-        let call: Call
+        /// The container that has asked. Nil for this machine's own resolver, which may have asked for anyone.
+        var client: AnyIPAddress?
+        let address: AnyIPAddress
         let label: NameLabel
+
+        /// A client that has asked over the other family calls from an address that is not known yet.
+        var call: Call { Call(client: client?.family == address.family ? client : nil, address: address) }
+    }
+
+    private enum State: Substring {
+        case blocked = "answer"
+        /// Blocked, but its client has asked for the name again since.
+        case renewed
+        /// Kept only while the address is blocked for all others.
+        case confirmed
     }
 
     /// The machines whose lists may be outdated.
@@ -25,9 +38,7 @@ package struct SavedAnswers: Equatable, Sendable {
     private var confirmations: [NodeID: Instant] = [:]
     /// If there is an uplink before this time, no saved list comes into use.
     private var silenceEnd: Instant?
-    private var answers: Set<Answer> = []
-    /// The `answers` whose clients have asked for the name again since.
-    private var renewed: Set<Answer> = []
+    private var answers: [Answer: State] = [:]
 
     /// Each one is a rule of the firewall.
     private static let maxAnswers = 256
@@ -45,24 +56,23 @@ package struct SavedAnswers: Equatable, Sendable {
             guard words.count == 4, let label = NameLabel(words[1]), let address = try? AnyIPAddress(parsing: words[2]),
                 answers.count < Self.maxAnswers
             else { continue }
-            let answer = Answer(
-                call: Call(client: try? AnyIPAddress(parsing: words[3]), address: address), label: label)
-            answers.insert(answer)
-            if words[0] == "renewed" { renewed.insert(answer) }
+            let answer = Answer(client: try? AnyIPAddress(parsing: words[3]), address: address, label: label)
+            answers[answer] = State(rawValue: words[0])
         }
     }
 
     package var text: String {
-        let lines = answers.map { answer in
-            let state = renewed.contains(answer) ? "renewed" : "answer"
-            return "\(state) \(answer.label) \(answer.call.address) \(answer.call.client?.description ?? "any")\n"
+        let lines = answers.map { answer, state in
+            "\(state.rawValue) \(answer.label) \(answer.address) \(answer.client?.description ?? "any")\n"
         }
         return (unconfirmed.map { "list \($0)\n" } + lines).sorted().joined()
     }
 
     /// Whether `note` has no use for answers.
     package var isEmpty: Bool { unconfirmed.isEmpty && answers.isEmpty }
-    package var blocked: Set<Call> { Set(answers.map(\.call)) }
+    package var blocked: Set<Call> { Set(answers.filter { $0.value != .confirmed }.keys.map(\.call)) }
+    /// The calls that pass although their address is blocked for every caller.
+    package var exempt: Set<Call> { Set(answers.keys.map(\.call).filter { $0.client != nil }).subtracting(blocked) }
     package var nextDeadline: Instant? { confirmations.values.min() }
 
     /// Takes note of an answer that a client has got.
@@ -74,17 +84,28 @@ package struct SavedAnswers: Equatable, Sendable {
         guard !isEmpty, let (machine, listing) = directory.owner(of: address) else { return }
         // Otherwise dnsmasq has answered from the former list.
         guard listing.has(name.label, at: address) else { return }
-        let own = answers.filter { $0.call.client == nil || $0.call.client == source }
-        renewed.formUnion(own.filter { $0.label == name.label && !listing.has($0.label, at: $0.call.address) })
-        forget(own.filter { $0.call.address == address && !listing.has($0.label, at: address) })
-        guard unconfirmed.contains(machine), answers.count < Self.maxAnswers else { return }
-        let isContainer = source.family == address.family && subnets.contains { $0.hasContainer(at: source) }
-        answers.insert(Answer(call: Call(client: isContainer ? source : nil, address: address), label: name.label))
+        let client = subnets.contains { $0.hasContainer(at: source) } ? source : nil
+        let callers = [client, client.flatMap(directory.otherAddress) ?? client]
+        for (earlier, state) in answers where state != .confirmed && !listing.has(earlier.label, at: earlier.address) {
+            guard callers.contains(earlier.client) || callers.contains(earlier.call.client) else { continue }
+            if earlier.address == address {
+                answers[earlier] = nil
+            } else if earlier.label == name.label {
+                answers[earlier] = .renewed
+            }
+        }
+        let answer = Answer(client: client, address: address, label: name.label)
+        guard answers.count < Self.maxAnswers, answers[answer] == nil else { return }
+        if unconfirmed.contains(machine) {
+            answers[answer] = .blocked
+        } else if client != nil, blocked.contains(Call(client: nil, address: address)) {
+            answers[answer] = .confirmed
+        }
     }
 
     /// - Parameters:
     ///   - distant: the members beyond the LAN.
-    ///   - hasUplink: whether any of them is heard.
+    ///   - hasUplink: see `ArchivedLists.hasUplink`.
     package mutating func update(_ directory: NameDirectory, distant: Set<NodeID>, hasUplink: Bool, at now: Instant) {
         if hasUplink, silenceEnd.map({ now < $0 }) == true { unconfirmed = [] }
         unconfirmed.formIntersection(distant)
@@ -95,38 +116,74 @@ package struct SavedAnswers: Equatable, Sendable {
             if due <= now { unconfirmed.remove(node) } else { pending[node] = due }
         }
         confirmations = pending
-        forget(
-            answers.filter { current(at: $0.call.address, in: directory)?.has($0.label, at: $0.call.address) == true })
+        identifyCallers(in: directory)
+        for answer in answers.keys where isConfirmed(answer, by: directory) { answers[answer] = .confirmed }
+        let closed = Set(blocked.filter { $0.client == nil }.map(\.address))
+        answers = answers.filter { $1 != .confirmed || $0.client != nil && closed.contains($0.address) }
     }
 
-    /// The clients that may still call an outdated address, one sentence each.
-    package func problems(in directory: NameDirectory, own: NodeID) -> [String] {
-        answers.subtracting(renewed).compactMap { answer in
-            guard let listing = current(at: answer.call.address, in: directory),
-                listing.entries.contains(where: { $0.label == answer.label })
-            else { return nil }
-            let container = directory.listings[own]?.entries.first { $0.address == answer.call.client }
-            guard answer.call.client == nil || container != nil else { return nil }
-            let client = container?.label.description ?? "a program"
-            return "\(client) got \(answer.call.address) for \(answer.label) on \(quoted(listing.machine.name)) before "
-                + "the uplink returned; that address is outdated and blocked, so restart it"
+    /// Every block, and what ends it, one sentence each.
+    package func blocks(in directory: NameDirectory) -> [String] {
+        let sentences = answers.filter { $0.value != .confirmed }.keys.map { answer in
+            let caller = answer.call.client.map { directory.ownLabel(at: $0)?.description ?? "\($0)" }
+            let start = "\(answer.address), the saved address of \(answer.label), is blocked for \(caller ?? "all")"
+            if let (node, listing) = directory.owner(of: answer.address), unconfirmed.contains(node) {
+                return "\(start) until feltd on \(quoted(listing.machine.name)) confirms it"
+            }
+            return "\(start) until \(caller ?? "a client") resolves the name that has it now"
+        }
+        return Set(sentences).sorted()
+    }
+
+    /// The clients that would reach their containers again after a restart, one sentence each.
+    package func problems(in directory: NameDirectory) -> [String] {
+        answers.filter { $0.value == .blocked }.keys.compactMap { answer in
+            // An address has no owner after its machine has moved to another subnet.
+            let machines = directory.owner(of: answer.address).map { [$0.key] } ?? Array(directory.listings.keys)
+            let hasMoved = machines.contains { node in
+                !unconfirmed.contains(node)
+                    && directory.listings[node]?.entries.contains { $0.label == answer.label } == true
+            }
+            let container = answer.client.flatMap(directory.ownLabel)
+            guard hasMoved, answer.client == nil || container != nil else { return nil }
+            return "\(container?.description ?? "a program") got \(answer.address) for \(answer.label) before the "
+                + "uplink returned; that address is outdated and blocked, so restart it"
         }.sorted()
     }
 
-    /// The list of the machine that has this address. Nil if it is not confirmed.
-    private func current(at address: AnyIPAddress, in directory: NameDirectory) -> NameDirectory.Listing? {
-        directory.owner(of: address).flatMap { unconfirmed.contains($0.key) ? nil : $0.value }
+    /// A container often asks before this machine lists it.
+    private mutating func identifyCallers(in directory: NameDirectory) {
+        for (answer, state) in answers where answer.call.client == nil {
+            guard let caller = answer.client.flatMap(directory.otherAddress) else { continue }
+            answers[answer] = nil
+            answers[Answer(client: caller, address: answer.address, label: answer.label)] = state
+        }
     }
 
-    private mutating func forget(_ ended: Set<Answer>) {
-        answers.subtract(ended)
-        renewed.subtract(ended)
+    private func isConfirmed(_ answer: Answer, by directory: NameDirectory) -> Bool {
+        guard let (machine, listing) = directory.owner(of: answer.address) else { return false }
+        return !unconfirmed.contains(machine) && listing.has(answer.label, at: answer.address)
     }
 }
 
 extension NameDirectory {
+    private var ownEntries: [NameList.Entry] { listings[own]?.entries ?? [] }
+
     fileprivate func owner(of address: AnyIPAddress) -> (key: NodeID, value: Listing)? {
         listings.first { $0.value.machine.subnets.contains { $0.contains(address) } }
+    }
+
+    fileprivate func ownLabel(at address: AnyIPAddress) -> NameLabel? {
+        ownEntries.first { $0.address == address }?.label
+    }
+
+    /// The address that one of this machine's containers has in the other family. Only a name that the container shares
+    /// with no other shows it.
+    fileprivate func otherAddress(of address: AnyIPAddress) -> AnyIPAddress? {
+        let labels = Set(ownEntries.filter { $0.address == address }.map(\.label))
+        let names = Dictionary(grouping: ownEntries.filter { labels.contains($0.label) }, by: \.label)
+        let others = names.values.filter { $0.count == 2 }.joined().map(\.address)
+        return others.first { $0.family != address.family }
     }
 }
 

@@ -171,6 +171,8 @@ package struct NamesStatus: Codable, Hashable, Sendable {
     package var refused: [String]?
     /// Why machines' names have no answer, a sentence each. Nil if there are none.
     package var disputed: [String]?
+    /// The saved addresses that clients may not call, a sentence each. Nil if there are none.
+    package var blocked: [String]?
 
     package init(suffix: String, port: UInt16) {
         self.suffix = suffix

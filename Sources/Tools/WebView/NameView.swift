@@ -100,7 +100,7 @@ enum NameView {
 
     static func table(_ containers: [Container], _ status: NamesStatus?) -> String {
         guard let status else { return note("This machine knows no names: feltd is down, or runs with --no-names.") }
-        let problems = status.problems.prefix(8).map { note($0.cut(400).html) }.joined()
+        let problems = (status.problems + (status.blocked ?? [])).prefix(8).map { note($0.cut(400).html) }.joined()
         guard !containers.isEmpty else {
             return note(status.total == 0 ? "No container has a name yet." : "No name matches.") + problems
         }

@@ -60,7 +60,7 @@ struct ListNames: ParsableCommand {
                     ]
                 })
         }
-        (status.problems + names.reasons).forEach(Console.note)
+        (status.problems + (status.blocked ?? []) + names.reasons).forEach(Console.note)
     }
 }
 

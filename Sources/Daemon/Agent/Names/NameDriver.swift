@@ -122,9 +122,11 @@ struct NameDriver {
         let refused = refusals.reasons(in: directory, at: now)
         status.refused = refused.isEmpty ? nil : refused
         status.disputed = situation.disputes.words(suffix: status.suffix).map { [$0] }
+        let blocks = savedAnswers.blocks(in: directory).prefix(Self.maxProblems).map(\.shown)
+        status.blocked = blocks.isEmpty ? nil : blocks
         last = situation
         hasFailed = !problems.isEmpty
-        problems += fileProblems + savedAnswers.problems(in: directory, own: own) + directory.problems + lineProblems
+        problems += fileProblems + savedAnswers.problems(in: directory) + directory.problems + lineProblems
         problems = problems.prefix(Self.maxProblems).map(\.shown)
         for problem in problems where !status.problems.contains(problem) { log.warning(problem, id: "names-skipped") }
         status.problems = problems

@@ -168,6 +168,8 @@ final class NameWorker: Sendable {
 
 extension SavedAnswers {
     fileprivate var rules: Set<NameDiversion.Call> {
-        Set(blocked.map { NameDiversion.Call(client: $0.client, address: $0.address) })
+        Set(
+            blocked.map { NameDiversion.Call(client: $0.client, address: $0.address, isExempt: false) }
+                + exempt.map { NameDiversion.Call(client: $0.client, address: $0.address, isExempt: true) })
     }
 }

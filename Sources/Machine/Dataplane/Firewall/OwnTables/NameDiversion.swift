@@ -10,10 +10,19 @@ package struct NameDiversion: Hashable, Sendable {
         /// Nil for every client.
         let client: AnyIPAddress?
         let address: AnyIPAddress
+        /// Whether they pass a block for every client.
+        let isExempt: Bool
 
-        package init(client: AnyIPAddress?, address: AnyIPAddress) {
+        package init(client: AnyIPAddress?, address: AnyIPAddress, isExempt: Bool) {
             self.client = client
             self.address = address
+            self.isExempt = isExempt
+        }
+
+        fileprivate var rule: String {
+            let ip = address.family.keyword
+            let source = client.map { "\(ip) saddr \($0) " } ?? ""
+            return "\(ip) daddr \(address) \(source)" + (isExempt ? "accept" : "ct direction original drop")
         }
     }
 
@@ -169,18 +178,18 @@ package struct NameDiversion: Hashable, Sendable {
         return TableContents(network: network, counters: ConnectionCounters.names(in: all), chains: all, family: "inet")
     }
 
-    /// Comes behind the `ConnectionCounters`, so that no other firewall gets the blame.
+    /// Comes behind the `ConnectionCounters` and passes `TestTraffic`, so that no other firewall gets the blame.
     private var blocking: [TableContents.Chain] {
         guard !blockedCalls.isEmpty else { return [] }
-        let rules = blockedCalls.map { call in
-            let ip = call.address.family.keyword
-            let source = call.client.map { "\(ip) saddr \($0) " } ?? ""
-            return "\(ip) daddr \(call.address) \(source)ct direction original drop"
-        }
+        let passing =
+            ["th dport \(TestTraffic.port) meta l4proto { 6, 17 } accept"]
+            + blockedCalls.filter(\.isExempt).map(\.rule).sorted()
+        let dropping = blockedCalls.filter { !$0.isExempt }.map(\.rule).sorted()
         return [
             .init(
-                name: "saved", hook: "filter hook postrouting priority srcnat - 5", rules: rules.sorted(),
-                notes: rules.map { _ in "a saved address that no current list confirms" })
+                name: "saved", hook: "filter hook postrouting priority srcnat - 5", rules: passing + dropping,
+                notes: passing.map { _ in "an exception" } + dropping.map { _ in "a saved address; see leasectl names" }
+            )
         ]
     }
 

@@ -235,6 +235,7 @@ private struct WatchedNames {
         {
             let due = archived.due(
                 beside: held, at: .zero + .seconds(seconds), heard: Set(heard.map(WatchedNames.id)),
+                hasUplink: heard.contains { !inLAN.contains($0) },
                 sharesLAN: { inLAN.map(WatchedNames.id).contains($0) })
             return due.map(\.stamp.id.author).sorted()
         }
@@ -247,18 +248,7 @@ private struct WatchedNames {
         #expect(due(after: 15, inLAN: [1, 2]) == [])
         #expect(archived.awaited(beside: [], at: .zero + .seconds(19)).count == 2)
         #expect(archived.awaited(beside: [], at: .zero + .seconds(20)) == [])
-        #expect(ArchivedLists(lists, beside: lists, at: .zero).deadlines == [.zero + .seconds(1)], "the probe")
-    }
-
-    @Test(arguments: [false, true]) func `a closed port shows that the uplink is not missing`(isRefused: Bool) {
-        var archived = ArchivedLists(WatchedNames.contested().directory.snapshot.lists, beside: [], at: .zero)
-        let probes = [(0, false), (1, true), (1, false), (2, false)].map { seconds, hasUplink in
-            archived.beginProbe(hasUplink: hasUplink, at: .zero + .seconds(seconds))
-        }
-        #expect(probes == [false, false, true, false])
-        archived.endProbe(isRefused: isRefused)
-        let due = archived.due(beside: [], at: .zero + .seconds(3), heard: [], sharesLAN: { _ in false })
-        #expect(due.count == (isRefused ? 0 : 2))
+        #expect(ArchivedLists(lists, beside: lists, at: .zero).deadlines == [])
     }
 
     @Test func `a move works at once, even if the news arrives in the wrong order`() {

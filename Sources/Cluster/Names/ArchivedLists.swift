@@ -7,8 +7,6 @@ package import LeaseLedger
 /// stand in for a silent machine only if a missing uplink explains its silence: it is in another LAN, and no machine
 /// beyond this LAN answers. A machine that answers gets the time to send its current list.
 package struct ArchivedLists: Sendable {
-    /// If no machine is heard by then, their ports are probed: one whose feltd is stopped refuses.
-    private static let probeTime = Duration.seconds(1)
     /// The relay holds a query for a little longer than this.
     static let silenceTime = Duration.milliseconds(2_500)
     /// A machine that has sent no list by then may have lost it. It replaces the old one as soon as it sees that.
@@ -18,9 +16,6 @@ package struct ArchivedLists: Sendable {
 
     private var lists: [SignedDocument] = []
     private var start = Instant.zero
-    /// Also if a neighbour has supplied all lists, because `SavedAnswers` depends on the uplink too.
-    private var awaitsProbe = false
-    private var isProbeRefused = false
 
     package init() {}
 
@@ -28,13 +23,11 @@ package struct ArchivedLists: Sendable {
     package init(_ lists: [SignedDocument], beside held: [SignedDocument], at now: Instant) {
         self.lists = lists
         start = now
-        awaitsProbe = !lists.isEmpty
         self.lists = missing(from: held, at: now)
     }
 
     package var deadlines: [Instant] {
-        let times = lists.isEmpty ? [] : [Self.silenceTime, Self.transferTime, Self.endTime]
-        return (times + (awaitsProbe ? [Self.probeTime] : [])).map { start + $0 }
+        lists.isEmpty ? [] : [Self.silenceTime, Self.transferTime, Self.endTime].map { start + $0 }
     }
 
     /// The machines whose list is yet to come, from them or from the archive.
@@ -42,27 +35,14 @@ package struct ArchivedLists: Sendable {
         Set(missing(from: held, at: now).map(\.stamp.id.author))
     }
 
-    /// - Parameter heard: the machines that have answered since the boot.
-    package func hasUplink(heard: Set<NodeID>, sharesLAN: (NodeID) -> Bool) -> Bool {
-        isProbeRefused || heard.contains { !sharesLAN($0) }
-    }
-
-    /// Whether to probe the gossip ports of the machines beyond the LAN now.
-    package mutating func beginProbe(hasUplink: Bool, at now: Instant) -> Bool {
-        let isDue = start + Self.probeTime <= now && now < start + Self.silenceTime
-        guard isDue, awaitsProbe, !hasUplink else { return false }
-        awaitsProbe = false
-        return true
-    }
-
-    package mutating func endProbe(isRefused: Bool) { isProbeRefused = isRefused }
-
     /// The lists to use now.
-    package func due(beside held: [SignedDocument], at now: Instant, heard: Set<NodeID>, sharesLAN: (NodeID) -> Bool)
-        -> [SignedDocument]
-    {
-        let hasUplink = hasUplink(heard: heard, sharesLAN: sharesLAN)
-        return missing(from: held, at: now).filter { list in
+    /// - Parameters:
+    ///   - heard: the machines whose feltd has answered since the boot.
+    ///   - hasUplink: whether any machine beyond the LAN has answered, if only that its feltd is stopped.
+    package func due(
+        beside held: [SignedDocument], at now: Instant, heard: Set<NodeID>, hasUplink: Bool, sharesLAN: (NodeID) -> Bool
+    ) -> [SignedDocument] {
+        missing(from: held, at: now).filter { list in
             let author = list.stamp.id.author
             guard !sharesLAN(author) else { return false }
             return heard.contains(author)

@@ -105,7 +105,7 @@ package struct SavedAnswers: Equatable, Sendable {
 
     /// - Parameters:
     ///   - distant: the members beyond the LAN.
-    ///   - hasUplink: see `ArchivedLists.hasUplink`.
+    ///   - hasUplink: see `ArchivedLists.due`.
     package mutating func update(_ directory: NameDirectory, distant: Set<NodeID>, hasUplink: Bool, at now: Instant) {
         if hasUplink, silenceEnd.map({ now < $0 }) == true { unconfirmed = [] }
         unconfirmed.formIntersection(distant)

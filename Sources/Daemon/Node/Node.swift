@@ -107,6 +107,9 @@ package struct Node: Sendable {
             if case .success(.guests(let file, _)) = result { feedRouting(.guests(file)) }
             commands.note(result, for: ticket)
         case .datagrams(let datagrams): receive(datagrams)
+        case .portUnreachable(let endpoint, let isFromTarget):
+            feedGossip(.portUnreachable(endpoint))
+            if isFromTarget { feedNames(.refused(endpoint)) }
         case .gossip(let input): feedGossip(input)
         case .seedsResolved(let results): seedsResolved(results)
         case .written(let write, let problem, let wasBehind): written(write, problem: problem, wasBehind: wasBehind)
@@ -130,7 +133,6 @@ package struct Node: Sendable {
             continueStop()
         case .namesRestored(let hasLists, let archived): feedNames(.restored(hasLists: hasLists, archived: archived))
         case .namesAdded: feedNames(.added)
-        case .portsProbed(let isRefused): feedNames(.probed(isRefused: isRefused))
         }
         if answered == nil { runCommands() }
         defer { effects = [] }
@@ -748,7 +750,6 @@ package struct Node: Sendable {
         case .restore: effects.append(.restoreNames)
         case .update(let situation): effects.append(.updateNames(situation))
         case .add(let lists): effects.append(.addNames(lists))
-        case .probe(let endpoints): effects.append(.probePorts(endpoints))
         case nil: break
         }
     }

@@ -25,6 +25,8 @@ extension Node {
 
         // The network
         case datagrams([OpenedDatagram])
+        /// Nothing listens at this endpoint. `isFromTarget`: its own machine says so, and not a router on the way.
+        case portUnreachable(Endpoint, isFromTarget: Bool)
         /// Anything else that a socket or the names' thread has for gossip.
         case gossip(GossipInput)
         case seedsResolved([(seed: HostPort, found: [Endpoint])])
@@ -62,8 +64,6 @@ extension Node {
         case namesRestored(hasLists: Bool, archived: [SignedDocument])
         /// The result of `addNames`.
         case namesAdded
-        /// The result of `probePorts`: whether any of them is closed.
-        case portsProbed(isRefused: Bool)
     }
 
     /// Carry effects out in their order. Results that are known at once become inputs after the last effect, again in
@@ -150,8 +150,6 @@ extension Node {
         case updateNames(NameSituation)
         /// Pass these lists to gossip.
         case addNames([SignedDocument])
-        /// Send a datagram to each of these UDP ports, and wait a second for a refusal.
-        case probePorts([Endpoint])
     }
 
     package enum End: Sendable {

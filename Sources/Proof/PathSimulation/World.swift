@@ -352,8 +352,6 @@ final class World {
         case .addNames(let lists):
             for list in lists { answer(.gossip(.document(list))) }
             answer(.namesAdded)
-        // The model has no ICMP.
-        case .probePorts: answer(.portsProbed(isRefused: false))
 
         // The model has no spare ports, guests, other firewalls or damaged records.
         case .resume, .log, .ready, .sendFromPort, .useAddresses, .countOnUplink, .verify, .readGuests,

@@ -97,10 +97,6 @@ import Testing
         let lists = try bootAlone(cluster)
         var bench = Bench(cluster)
         #expect(try bench.situation(after: .restored(hasLists: false, archived: lists))?.awaited == [bench.shop])
-        #expect(bench.planner.nextDeadline == bench.start + .seconds(1))
-        let effect = try bench.handle(.tick, after: 1)
-        #expect(effect.map { if case .probe = $0 { true } else { false } } == true)
-        #expect(try bench.situation(after: .probed(isRefused: false), 2)?.hasUplink == false)
         #expect(bench.planner.nextDeadline == bench.start + .milliseconds(2_500))
         #expect(try bench.addedLists(after: 2.4) == [])
         #expect(try bench.addedLists(after: 2.5) == lists)
@@ -108,6 +104,17 @@ import Testing
         #expect(try bench.situation(after: .listsChanged, 2.5) == nil, "the lists share one update")
         #expect(try bench.situation(after: .added, 2.5)?.awaited == [])
         #expect(try bench.situation(after: .listsChanged, 2.5) != nil)
+    }
+
+    @Test(arguments: [false, true])
+    func `a member's closed port shows that the uplink is not missing`(isOfMember: Bool) throws {
+        let cluster = try cluster()
+        let lists = try bootAlone(cluster)
+        var bench = Bench(cluster)
+        let shop = try #require(try cluster.view().gossip.directEndpoint(of: bench.shop))
+        try bench.handle(.refused(isOfMember ? shop : Endpoint(address: shop.address, port: 9)))
+        #expect(try bench.situation(after: .restored(hasLists: false, archived: lists))?.hasUplink == isOfMember)
+        #expect(try bench.addedLists(after: 2.5) == (isOfMember ? [] : lists))
     }
 
     @Test func `a machine that answers has fifteen seconds to send its current list`() throws {

@@ -25,7 +25,8 @@ import Testing
         nonisolated func attach() {
             loop.attach(
                 EventLoop.Handlers(
-                    datagrams: { [weak self] batch in self?.assumeIsolated { $0.take(batch) } }, unreachable: { _ in },
+                    datagrams: { [weak self] batch in self?.assumeIsolated { $0.take(batch) } },
+                    unreachable: { _, _ in },
                     tick: { [weak self] in self?.assumeIsolated { $0.tick() } }))
         }
 

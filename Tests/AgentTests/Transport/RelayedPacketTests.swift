@@ -32,7 +32,7 @@ import Testing
             device = try UDPSocket(binding: Endpoint(address: AnyIPAddress(parsing: "127.0.0.1"), port: 0))
             transport.start(
                 datagrams: { [arrived] in for datagram in $0 { arrived.yield(datagram.bytes) } },
-                frames: { [relay] in relay.receive($0) }, unreachable: { _ in }, tick: {})
+                frames: { [relay] in relay.receive($0) }, unreachable: { _, _ in }, tick: {})
             loop.start()
         }
 

@@ -62,7 +62,7 @@ import Testing
                                 .datagram(ReceivedDatagram(bytes: datagram.bytes, source: datagram.source)))
                         }
                     },
-                    unreachable: { continuation.yield(.unreachable($0)) })
+                    unreachable: { if $1 { continuation.yield(.unreachable($0)) } })
                 continuation.finish()
             }
         }

@@ -87,7 +87,7 @@ actor Daemon {
             datagrams: { [weak self] in feedOnLoop(self, .datagrams($0)) },
             frames: { [frames] in frames.receive($0) },
             beacons: { [weak self] in feedOnLoop(self, .gossip(.beacon($0, from: $1))) },
-            unreachable: { [weak self] in feedOnLoop(self, .gossip(.portUnreachable($0))) },
+            unreachable: { [weak self] in feedOnLoop(self, .portUnreachable($0, isFromTarget: $1)) },
             tick: { [weak self] in feedOnLoop(self, .tick) })
         frames.onFirstPacket { [weak self] node in Task { [self] in await self?.feed(.routing(.packet(of: node))) } }
         guard context.configuration.request.backend?.carriesPackets != false else { return }
@@ -270,7 +270,6 @@ actor Daemon {
         case .restoreNames: restoreNames()
         case .updateNames(let situation): context.names.update(situation)
         case .addNames(let lists): Task { await addNames(lists, then: .namesAdded) }
-        case .probePorts(let endpoints): Task { await probePorts(endpoints) }
         }
     }
 
@@ -518,11 +517,6 @@ actor Daemon {
     private nonisolated func addNames(_ lists: [SignedDocument], then input: Node.Input) async {
         for list in lists { await feed(.gossip(.document(list))) }
         await feed(input)
-    }
-
-    private func probePorts(_ endpoints: [Endpoint]) async {
-        let isRefused = await Threads.run { ClosedPorts.exist(among: endpoints) }
-        feed(.portsProbed(isRefused: isRefused))
     }
 
     private func readOwnNames() { feed(.gossip(.publish(.names, context.names.ownList))) }

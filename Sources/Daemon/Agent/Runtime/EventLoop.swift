@@ -11,7 +11,7 @@ final class EventLoop: SerialExecutor {
     /// Called on the loop's thread, where the actor that the loop runs can be assumed to be isolated.
     struct Handlers: Sendable {
         let datagrams: @Sendable ([ReceivedDatagram]) -> Void
-        let unreachable: @Sendable (Endpoint) -> Void
+        let unreachable: @Sendable (Endpoint, _ isFromTarget: Bool) -> Void
         let tick: @Sendable () -> Void
     }
 
@@ -78,7 +78,9 @@ final class EventLoop: SerialExecutor {
         socket.receive(
             wakeup: wakeup, beforeSleep: turn, other: { state.withLock { $0.other } },
             datagrams: { batch in state.withLock { $0.handlers }?.datagrams(batch) },
-            unreachable: { endpoint in state.withLock { $0.handlers }?.unreachable(endpoint) })
+            unreachable: { endpoint, isFromTarget in
+                state.withLock { $0.handlers }?.unreachable(endpoint, isFromTarget)
+            })
     }
 
     /// Runs queued jobs and whatever is due.

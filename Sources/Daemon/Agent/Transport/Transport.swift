@@ -172,7 +172,7 @@ final class Transport: Sendable {
         datagrams: @escaping @Sendable ([OpenedDatagram]) -> Void,
         frames: @escaping @Sendable (ReceivedDatagram) -> Void = { _ in },
         beacons: @escaping @Sendable (Beacon, Endpoint) -> Void = { _, _ in },
-        unreachable: @escaping @Sendable (Endpoint) -> Void, tick: @escaping @Sendable () -> Void
+        unreachable: @escaping @Sendable (Endpoint, _ isFromTarget: Bool) -> Void, tick: @escaping @Sendable () -> Void
     ) {
         loop.attach(
             EventLoop.Handlers(

@@ -172,7 +172,7 @@ package final class UDPSocket: Sendable {
         wakeup: Int32 = -1, beforeSleep: () -> Int32 = { -1 },
         other: () -> (descriptor: Int32, read: @Sendable () -> Void)? = { nil },
         datagrams: ([ReceivedDatagram]) -> Void,
-        unreachable: (Endpoint) -> Void
+        unreachable: (Endpoint, _ isFromTarget: Bool) -> Void
     ) {
         let inbox = Inbox(maxBytes: Self.maxDatagramBytes)
         var waited = [
@@ -209,7 +209,7 @@ package final class UDPSocket: Sendable {
     }
 
     /// Reads the error queue. For each refused datagram, the kernel returns the destination as the sender's address.
-    private func drainErrors(_ unreachable: (Endpoint) -> Void) {
+    private func drainErrors(_ unreachable: (Endpoint, _ isFromTarget: Bool) -> Void) {
         for _ in 0..<Self.maxErrors {
             var address = SocketAddress()
             var payload = [UInt8](repeating: 0, count: 64)
@@ -240,7 +240,9 @@ package final class UDPSocket: Sendable {
             let code = error.flatMap { $0.count < 4 ? nil : $0.withUnsafeBytes { $0.loadUnaligned(as: UInt32.self) } }
             guard code == UInt32(ECONNREFUSED), let endpoint = address.endpoint else { continue }
             counts.withLock { $0.unreachable += 1 }
-            unreachable(endpoint)
+            // The socket address of the error's sender follows the 16 bytes of sock_extended_err.
+            let sender = error?.dropFirst(16).withUnsafeBytes { SocketAddress(bytes: $0).endpoint?.address }
+            unreachable(endpoint, sender == endpoint.address)
         }
     }
 }

@@ -22,7 +22,7 @@ package struct NameSituation: Equatable, Sendable {
     package var awaited: Set<NodeID> = []
     /// The members beyond the LAN.
     package var distant: Set<NodeID> = []
-    /// See `ArchivedLists.hasUplink`.
+    /// See `ArchivedLists.due`.
     package var hasUplink = false
     package var rules = Rules.unmanaged
     /// The containers that the rules name on this machine.
@@ -38,8 +38,8 @@ struct NamePlanner: Sendable {
         case restored(hasLists: Bool, archived: [SignedDocument])
         /// Gossip has the lists of `Effect.add`.
         case added
-        /// The result of `Effect.probe`.
-        case probed(isRefused: Bool)
+        /// The machine at this endpoint has said that nothing listens there.
+        case refused(Endpoint)
         case listsChanged
         /// Owners, the roster or the guests have changed.
         case changed
@@ -54,8 +54,6 @@ struct NamePlanner: Sendable {
         case update(NameSituation)
         /// Pass these lists to gossip, and then give `added`.
         case add([SignedDocument])
-        /// Find out whether any of these ports is closed, and then give `probed`.
-        case probe([Endpoint])
     }
 
     private enum Phase { case new, restoring, running }
@@ -86,10 +84,10 @@ struct NamePlanner: Sendable {
 
     var nextDeadline: Instant? { deadlines.min() }
 
-    private static let maxProbes = 16
-
     private var deadlines: [Instant] = []
     private var archived = ArchivedLists()
+    /// Whether a machine beyond the LAN has refused gossip just after the start.
+    private var wasRefused = false
     private var phase = Phase.new
     /// How many `Effect.add` are under way. Each update reads all records, so their lists share one.
     private var additions = 0
@@ -114,7 +112,10 @@ struct NamePlanner: Sendable {
             archived = ArchivedLists(lists, beside: gossip.documents(of: .names), at: now)
             deadlines = archived.deadlines + (hasLists || !lists.isEmpty ? [graceEnd] : [])
         case .added: additions -= 1
-        case .probed(let isRefused): archived.endProbe(isRefused: isRefused)
+        case .refused(let endpoint):
+            guard !wasRefused, phase != .running || !deadlines.isEmpty else { return nil }
+            wasRefused = gossip.distantMembers.contains { gossip.directEndpoint(of: $0) == endpoint }
+            guard wasRefused else { return nil }
         case .listsChanged: guard additions == 0 else { return nil }
         case .changed: break
         case .peersChanged(let nodes):
@@ -127,12 +128,9 @@ struct NamePlanner: Sendable {
             guard hasChanged else { return nil }
         case .tick:
             deadlines.removeAll { $0 <= now }
-            if archived.beginProbe(hasUplink: hasUplink(gossip), at: now) {
-                let endpoints = gossip.distantMembers.sorted().compactMap(gossip.directEndpoint)
-                return .probe(Array(endpoints.prefix(Self.maxProbes)))
-            }
             let due = archived.due(
-                beside: gossip.documents(of: .names), at: now, heard: gossip.heardMembers, sharesLAN: gossip.sharesLAN)
+                beside: gossip.documents(of: .names), at: now, heard: gossip.heardMembers, hasUplink: hasUplink(gossip),
+                sharesLAN: gossip.sharesLAN)
             if !due.isEmpty {
                 additions += 1
                 return .add(due)
@@ -158,7 +156,7 @@ struct NamePlanner: Sendable {
     }
 
     private func hasUplink(_ gossip: Gossip) -> Bool {
-        archived.hasUplink(heard: gossip.heardMembers, sharesLAN: gossip.sharesLAN)
+        wasRefused || gossip.heardMembers.contains { !gossip.sharesLAN(with: $0) }
     }
 
     /// A list counts only for a subnet that its author owns, and not once a later installation has the author's name.

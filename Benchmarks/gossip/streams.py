@@ -3,6 +3,7 @@
 import ipaddress
 import json
 import shutil
+import socket
 import time
 from pathlib import Path
 
@@ -19,11 +20,14 @@ class Felt(felt.Felt):
     def streams(self, node):
         """Opens the event stream, then reads what was known before. Raises OSError while the daemon does not answer
         yet."""
-        # A daemon that is starting refuses all requests.
-        self.ask(node, "status")
+        # A daemon that is starting refuses this. The observer takes no times while it waits, so it must not ask for the
+        # status, which surveys the machine.
+        self.ask(node, "members")
         path, heard = self.socket_path(node), set()
         watch = felt.open_request(path, "watch")
         try:
+            # Only the events after the first line are sent, so the lists must not be older than that.
+            watch.recv(1, socket.MSG_PEEK)
             return [Lines(node, watch, Lines.event, heard)] + [
                 Lines(node, felt.open_request(path, method), take, heard)
                 for method, take in (("members", Lines.members), ("list", Lines.leases))]

@@ -46,16 +46,13 @@ class Field(Network):
         # When an interface loses its last address, the kernel removes its neighbours, even permanent ones.
         ip(self.space(node),
            f"addr del {old}/16 dev eth0", f"addr add {self.present_address(node)}/16 dev eth0",
-           *self.replacing_neighbours(node))
+           *self.known_neighbours(node))
         # Without a carrier there is no route yet.
         try_run("ip", "-n", self.space(node), "route", "replace", "default", "via", "172.30.255.254")
 
     def restore_routes(self, node):
         """Restores the routes and neighbours that a link loses when it goes down."""
-        ip(self.space(node), "route replace default via 172.30.255.254", *self.replacing_neighbours(node))
-
-    def replacing_neighbours(self, node):
-        return [line.replace("neigh add", "neigh replace") for line in self.known_neighbours(node)]
+        ip(self.space(node), "route replace default via 172.30.255.254", *self.known_neighbours(node))
 
     def wire(self, node, subnet):
         """Gives the node's bridge and pod addresses of a subnet, as a container runtime would. None removes them."""

@@ -46,8 +46,8 @@ class Network(Namespaces):
     def known_neighbours(self, node):
         """Permanent neighbour entries for all nodes. All namespaces share the kernel's limit of learned ARP entries
         (1,024 by default, arp(7)). So many machines would exceed it, and sending would fail. Permanent entries do not
-        count."""
-        return [f"neigh add {address} lladdr {self.hardware_address(other)} dev eth0 nud permanent"
+        count. A node that boots under traffic may have learned an entry already."""
+        return [f"neigh replace {address} lladdr {self.hardware_address(other)} dev eth0 nud permanent"
                 for other in self.nodes if other != node
                 for address in (self.address(other), self.second_address(other))]
 

@@ -307,6 +307,33 @@ import Testing
         }
     }
 
+    @Test func `two neighbours whose handshakes cross take turns`() async throws {
+        let lab = try Lab(nodes: 2)
+        lab.configure { $0.backend = .wireGuard }
+        // Only handshakes take a slow link. So the peers count as near, and the kernel's repetitions cross again.
+        try lab.nodes[0].namespace.ip("link add slow type veth peer name slow netns \(lab.nodes[1].namespace)")
+        for node in lab.nodes {
+            try node.namespace.run(
+                "sh", "-ec",
+                """
+                ip link set slow address $(cat /sys/class/net/eth0/address) up
+                tc qdisc add dev slow root netem delay 500ms
+                tc qdisc add dev eth0 clsact
+                for type in 0x01000000 0x02000000; do
+                    tc filter add dev eth0 egress protocol ip u32 match ip protocol 17 0xff \
+                        match u32 $type 0xffffffff at 28 action mirred egress redirect dev slow
+                done
+                """)
+        }
+        try await lab.nodes.bringUp()
+        try await waitEncrypted(lab.nodes)
+        let pods = try lab.nodes.map { try $0.addPod() }
+        try await waitUntil("the pods reach each other", within: .seconds(15)) {
+            let answer = try pods[0].ping(pods[1], limit: 1)
+            return answer.succeeded ? nil : answer.report
+        }
+    }
+
     @Test func `a port that another program has is named, and cleanup removes the device`() async throws {
         let lab = try await cluster(nodes: 2)
         let node = lab.nodes[0]

@@ -765,11 +765,10 @@ package struct Routing: Sendable {
         traffic.noteProbe(to: endpoint.address, at: moment.now)
     }
 
-    /// Asks for the state of the peer's WireGuard session, because packets may be waiting for a handshake. A nearby
-    /// peer is skipped unless an early retry is allowed: on a LAN, two handshakes hardly ever cross.
+    /// Asks for the state of the peer's WireGuard session, because packets may be waiting for a handshake. Nearby peers
+    /// need this too: two machines that learn of each other send their first probes at the same moment.
     private mutating func readSession(with node: NodeID, _ moment: Moment) {
-        guard moment.gossip.roundTrip(to: node).isDistant || mayRetryHandshakeEarly(with: node, moment),
-            peerPath(to: node, moment)?.route?.isEncrypted == true, let key = wireGuardKey(of: node, moment)
+        guard peerPath(to: node, moment)?.route?.isEncrypted == true, let key = wireGuardKey(of: node, moment)
         else { return }
         effects.append(.machine(.readSession(with: node, key: key)))
     }

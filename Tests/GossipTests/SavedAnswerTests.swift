@@ -187,6 +187,19 @@ private struct BootedShop {
         #expect(shop.isIdle)
     }
 
+    @Test func `containers that have gone leave room for the exemptions of new ones`() throws {
+        var shop = try BootedShop()
+        try shop.answer("blog.hq", with: "10.244.2.2", to: "127.0.0.1")
+        try shop.hear("10.244.2.3 blog\n10.244.2.2 admin api")
+        shop.wait(5)
+        for client in (2...250).map({ "10.244.1.\($0)" }) {
+            for name in ["admin.hq", "api.hq"] { try shop.answer(name, with: "10.244.2.2", to: client) }
+            #expect(shop.exempt.contains("\(client) 10.244.2.2"))
+        }
+        #expect(shop.exempt.contains("10.244.1.2 10.244.2.2"), "nginx still runs")
+        #expect(shop.blocked == ["any 10.244.2.2"])
+    }
+
     @Test(arguments: ["10.244.1.3", "fd12:0:0:1::3"])
     func `an IPv6 address is blocked for the container that has asked for it over IPv4`(source: String) throws {
         var shop = try BootedShop()

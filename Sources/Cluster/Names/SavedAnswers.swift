@@ -95,12 +95,23 @@ package struct SavedAnswers: Equatable, Sendable {
             }
         }
         let answer = Answer(client: client, address: address, label: name.label)
-        guard answers.count < Self.maxAnswers, answers[answer] == nil else { return }
+        guard answers[answer] == nil else { return }
         if unconfirmed.contains(machine) {
-            answers[answer] = .blocked
+            add(answer, as: .blocked, directory)
         } else if client != nil, blocked.contains(Call(client: nil, address: address)) {
-            answers[answer] = .confirmed
+            add(answer, as: .confirmed, directory)
         }
+    }
+
+    /// A full table gives up an exemption, if possible that of a container which has gone. It gives up no block.
+    private mutating func add(_ answer: Answer, as state: State, _ directory: NameDirectory) {
+        if answers.count >= Self.maxAnswers {
+            let exemptions = answers.filter { $0.value == .confirmed }.keys
+            let gone = exemptions.first { $0.client.flatMap(directory.ownLabel) == nil }
+            guard let spare = gone ?? exemptions.first else { return }
+            answers[spare] = nil
+        }
+        answers[answer] = state
     }
 
     /// - Parameters:

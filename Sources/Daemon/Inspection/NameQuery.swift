@@ -39,8 +39,9 @@ package final class NameQuery {
         case ipv6Address = 28
     }
 
-    /// The relay knows Felt's own tests by this. No program keeps their answers.
-    package static let id: UInt16 = 0xFE17
+    private static let id: [UInt8] = [0xFE, 0x17]
+    /// "Checking disabled" (RFC 4035 §3.2.2). Servers copy this flag into the answer, and ordinary clients never set it.
+    private static let mark: UInt8 = 0x10
 
     private let socket: Descriptor
     private let length: Int
@@ -50,12 +51,17 @@ package final class NameQuery {
     /// Sends the query over UDP. Returns nil if there is no route to the server.
     package init?(_ kind: Kind = .address, of name: String, to server: String, port: UInt16 = 53) {
         guard let socket = Self.connected(to: server, port: port) else { return nil }
-        var query: [UInt8] = [UInt8(Self.id >> 8), UInt8(Self.id & 0xFF), 1, 0, 0, 1, 0, 0, 0, 0, 0, 0]
+        var query: [UInt8] = Self.id + [1, Self.mark, 0, 1, 0, 0, 0, 0, 0, 0]
         for label in name.split(separator: ".") { query += [UInt8(clamping: label.utf8.count)] + label.utf8 }
         query += [0, 0, kind.rawValue, 0, 1]
         isSent = send(socket.number, query, query.count, 0) > 0
         length = query.count
         self.socket = socket
+    }
+
+    /// Whether the message answers one of Felt's own tests. No program keeps such an answer.
+    package static func isOwnAnswer(_ message: [UInt8]) -> Bool {
+        message.starts(with: id) && message.count > 3 && message[3] & mark != 0
     }
 
     /// Whether a query to the server could be sent. It sends none.

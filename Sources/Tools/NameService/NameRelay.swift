@@ -176,7 +176,7 @@ private final class Relay {
             else { continue }
             // The pipe fills up while feltd has no use for the names.
             if let name = answer.unansweredName { try? reports?.write(Array("\(name)\n".utf8)) }
-            if savedAnswers != nil, answer.id != NameQuery.id { report(answer, to: client) }
+            if savedAnswers != nil, !NameQuery.isOwnAnswer(answer.bytes) { report(answer, to: client) }
             // Their tunnel carries only IPv4, so they would call such an address outside it.
             if answer.hasIPv6Addresses, client.interface.map(Instance.isClientDevice) == true {
                 answer.removeIPv6Addresses()

@@ -99,6 +99,8 @@ class Flow:
         ends = (request.source, request.destination)
         is_for_cluster = any(end in network for end in ends for network in NETWORKS)
         self.is_masqueraded = is_for_cluster and any(end in ADDRESSES["machine"] for end in ends)
+        # The same goes for a broadcast from the gateway's address, which stays on the containers' bridge.
+        self.is_masqueraded |= all(any(end in ADDRESSES[name] for end in ends) for name in ("gateway", "multicast"))
         arrival = self.send(client, request)
         self.has_passed = arrival is not None
         setup = self.taps.lab.setup
@@ -277,7 +279,9 @@ def is_copy(sight: Sight, sent: Packet) -> bool:
     seen = sight.packet
     if seen.protocol != sent.protocol or seen.source.version != sent.source.version:
         return False
-    is_reaction = seen.destination == sent.source != sent.destination
+    # If a packet is addressed to its own source, only the ICMP type tells it from a reaction.
+    has_other_type = seen.protocol in (ICMP, ICMPV6) and not seen.fragment and seen.body[:1] != sent.body[:1]
+    is_reaction = seen.destination == sent.source and (sent.source != sent.destination or has_other_type)
     return not is_reaction and not (sight.place == "machine" and sight.outer)
 
 

@@ -66,13 +66,14 @@ def tunnelled(setup: Setup, family: Family) -> list[Address]:
 
 def fence(setup: Setup, family: Family) -> list[Rule]:
     """--backend wireguard lets packets for the peers leave only to the tunnel and to containers, unless they have
-    another peer's source."""
+    another peer's source, or are answers from outside the cluster's range."""
     if not setup.gains_fence:
         return []
     ip = family.ip
     leaves = f"{ip} daddr {family.network} {ip} daddr != {family.subnet}"
     leaves += f" oifname != {names(['lo', setup.tunnel, *setup.trusted_bridges])}"
-    sources = [f"{ip} saddr != {family.network}", f"{ip} saddr {family.subnet}"]
+    calls = ["ct state invalid,untracked", "ct direction original"]
+    sources = [*(f"{ip} saddr != {family.network} {call}" for call in calls), f"{ip} saddr {family.subnet}"]
     drops = [Rule("fence", "postrouting", f"{leaves} {source}", 'counter name "cleartext" drop') for source in sources]
     if family is IPV6:
         return drops
@@ -102,17 +103,17 @@ def other_networks(setup: Setup, family: Family) -> list[Rule]:
 
 def forged_on_bridges(setup: Setup, family: Family) -> list[Rule]:
     """A bridge begins no connection to another machine from an address that is not on that bridge. A container on two
-    networks may use its address in the cluster on both."""
+    networks may use either of its addresses on both."""
     ip = family.ip
-    own = next(address for address in CONNECTED if address.version == family.version)
+    connected = "".join(f" {ip} saddr != {address}" for address in CONNECTED if address.version == family.version)
     is_routable = "" if family is IPV4 else " ip6 saddr != fe80::/64"
     # The tunnel has the subnet's first address. In IPv6, a router also has it as an anycast address.
     first = [ip_network(family.subnet)[0]] if setup.has_tunnel or family is IPV6 else []
     elsewhere = first + [each for each in ADDRESSES["gateway"] + ADDRESSES["routed"] if each.version == family.version]
     elsewhere += tunnelled(setup, family)
     forgeries = {
-        setup.bridge: [f"{ip} saddr != {family.subnet}", *(f"{ip} saddr {address}" for address in elsewhere)],
-        setup.foreign_bridge: [f"{ip} saddr != {family.foreign} {ip} saddr != {own}"],
+        setup.bridge: [f"{ip} saddr != {family.subnet}{connected}", *(f"{ip} saddr {address}" for address in elsewhere)],
+        setup.foreign_bridge: [f"{ip} saddr != {family.foreign}{connected}"],
     }
     call = f"{ip} daddr {family.network} {ip} daddr != {family.subnet} ct state new{is_routable}"
     return [
@@ -120,6 +121,36 @@ def forged_on_bridges(setup: Setup, family: Family) -> list[Rule]:
         for bridge in setup.trusted_bridges
         for forgery in forgeries[bridge]
     ]
+
+
+def forged_peers(setup: Setup, family: Family) -> list[Rule]:
+    """A bridge begins no connection to the machine itself from another part of the cluster's range."""
+    if not setup.trusted_bridges:
+        return []
+    ip = family.ip
+    sender = f"iifname {names(setup.trusted_bridges)} {ip} saddr {family.network} {ip} saddr != {family.subnet}"
+    return [Rule("forged_peer", "prerouting", f"{sender} ct state new fib daddr type local", ONLY_BRIDGED)]
+
+
+def forged_errors(setup: Setup, family: Family) -> list[Rule]:
+    """An encrypted cluster takes ICMP errors about its connections only from the tunnel and from containers."""
+    if setup.tunnel != WIREGUARD or setup.gains_fence:
+        return []
+    ip, network = family.ip, family.network
+    error = f"ct state related ct original {ip} saddr {network} ct original {ip} daddr {network}"
+    routed = next(address for address in ADDRESSES["routed"] if address.version == family.version)
+    bridged = [f'iifname "{bridge}" {ip} saddr != {network}' for bridge in setup.untrusted_bridges]
+    dropped = ['iifname "eth1"', f'iifname "cali0" {ip} saddr != {routed}']
+    if setup.is_uplink_bridge:
+        bridged.append(f'iifname "{setup.uplink}" {ip} saddr != {network} {ip} daddr {family.subnet}')
+        dropped.append(f'iifname "{setup.uplink}" {ip} saddr {network} {ip} daddr {family.subnet}')
+    else:
+        dropped.append(f'iifname "{setup.uplink}"')
+    # Only the errors for the machine itself are counted.
+    verdicts = [(sender, ONLY_BRIDGED) for sender in bridged]
+    verdicts += [(f"{sender} fib daddr type local", OUTSIDER) for sender in dropped]
+    verdicts += [(sender, "drop") for sender in dropped]
+    return [Rule("forged_error", "prerouting", f"{sender} {error}", verdict) for sender, verdict in verdicts]
 
 
 def forged_hosts(setup: Setup, family: Family) -> list[Rule]:
@@ -178,7 +209,7 @@ def rules(setup: Setup, family: Family) -> list[Rule]:
     # Only WireGuard's filter is loaded at a boot.
     if not setup.is_filtered or (setup.event == Event.BOOT and not setup.has_wireguard):
         return []
-    changes = [fence, forged_on_bridges, forged_hosts, macvlan, other_networks]
+    changes = [fence, forged_on_bridges, forged_peers, forged_errors, forged_hosts, macvlan, other_networks]
     return [rule for change in changes for rule in change(setup, family)]
 
 
@@ -191,9 +222,12 @@ def counters(setup: Setup) -> set[str]:
 
 
 def required(setup: Setup) -> set[str]:
-    """The counters that must grow. Few packets meet the fence's rules, because its routes come first, and few
-    meet those for other networks unless the foreign bridge is trusted."""
-    rare = ["fence"] if setup.foreign_bridge in setup.trusted_bridges else ["fence", "other_network", "own_vxlan"]
+    """The counters that must grow. Few packets meet the fence's rules, because its routes come first. Few call the
+    machine in a peer's name, or are forged errors, and few meet the rules for other networks unless the foreign bridge
+    is trusted."""
+    rare = ["fence", "forged_peer", "forged_error"]
+    if setup.foreign_bridge not in setup.trusted_bridges:
+        rare += ["other_network", "own_vxlan"]
     return {name for name in counters(setup) if name[:-1] not in rare}
 
 

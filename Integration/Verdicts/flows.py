@@ -194,7 +194,8 @@ class Flow:
             packet = replace(packet, extension=choice([wire.HOP_BY_HOP, wire.DESTINATION_OPTIONS]))
         if how == "truncated":
             return how, [replace(packet, body=body[: choice([0, 2, 4, 7, 13, 14, 19])])]
-        if how == "wrong checksum":
+        # The answer to a truncated packet can be empty.
+        if how == "wrong checksum" and body:
             return how, [replace(packet, body=body[:-1] + bytes([body[-1] ^ 1]))]
         if "fragment" not in how:
             return how, [packet]

@@ -36,13 +36,6 @@ extension Need {
         environmentVariable("FELT_FIREWALL_PROGRAMS") != nil
     }
 
-    static let wireGuard = all([
-        Need("a kernel with WireGuard", from: .wireGuard) { hasWireGuard }, .programs("wg", from: .wireGuard),
-    ])
-
-    private static let hasWireGuard =
-        (try? Command.run(["unshare", "--net", "ip", "link", "add", "probe", "type", "wireguard"]))?.succeeded ?? false
-
     // MARK: Felt's programs
 
     /// For tests that measure the programs. Only `make build` replaces the version's suffix.

@@ -75,6 +75,17 @@ import Testing
         #expect(try state(configuration, peers).wireGuardPeers.map(\.keepalive) == [25, 25])
     }
 
+    @Test func `an endpoint is held against the peer's packets only if it is proven, and not on demand`() throws {
+        var peer = try twoPeers()[0]
+        peer.offers = [.wireGuard(offer(1))]
+        for (isCurrent, isOnDemand, expected) in [(true, false, 1), (true, true, 0), (false, false, 0)] {
+            peer.path = ProvenPath(endpoint: Endpoint(address: peer.publicIP, port: 8473), kind: .translated)
+            peer.path?.isCurrent = isCurrent
+            peer.path?.isOnDemand = isOnDemand
+            #expect(try state(offering(.wireGuard), [peer]).steadyKeys.count == expected)
+        }
+    }
+
     @Test func `where encryption is required, a peer without it gets nothing, and there is no VXLAN device`() throws {
         var peers = try twoPeers()
         peers[0].offers.append(.wireGuard(offer(1)))

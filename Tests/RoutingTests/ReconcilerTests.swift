@@ -133,6 +133,22 @@ import Testing
         #expect(bench.reconciler.problem != nil)
     }
 
+    @Test func `the kernel is polled for as long as a moved endpoint can be drawn back`() throws {
+        var bench = try Bench()
+        bench.give(.planChanged)
+        let start = bench.now
+        var polls: [Duration] = []
+        while bench.reconciliations() > 0, polls.count < 100 {
+            var report = ReconcileReport()
+            report.hasMovedEndpoints = polls.isEmpty
+            report.isWatchingEndpoints = bench.now - start < .seconds(3)
+            polls.append(bench.now - start)
+            bench.give(.reconciled(.success(report), mayHaveMissed: false))
+            if let next = bench.reconciler.nextDeadline { bench.run(for: next - bench.now) }
+        }
+        #expect(polls == [0, 20, 60, 140, 300, 620, 1_260, 2_540, 5_100].map { .milliseconds($0) })
+    }
+
     @Test func `foreign changes are reverted at once, unless they never stop`() throws {
         var bench = try Bench()
         bench.give(.planChanged)

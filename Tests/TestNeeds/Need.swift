@@ -36,6 +36,12 @@ package struct Need: Sendable {
 
     /// What a test needs to make a network namespace and to look into it.
     package static let namespaces = all([.root, .programs("ip", "bridge", "nft", "sysctl")])
+
+    package static let wireGuard = all([
+        Need("a kernel with WireGuard", from: .wireGuard) { hasWireGuard }, .programs("wg", from: .wireGuard),
+    ])
+
+    private static let hasWireGuard = system("unshare --net ip link add probe type wireguard 2>/dev/null") == 0
 }
 
 package func environmentVariable(_ name: String) -> String? { getenv(name).map { String(cString: $0) } }

@@ -40,9 +40,9 @@ struct RouteScheduler: Sendable {
     /// The depth of the next reconciliation.
     private var depth = Depth.allRoutes
     private var failures = 0
-    /// How often the kernel was polled in a row for the first handshake on a pending path. The kernel sends no
-    /// notification for a handshake.
-    private var handshakeChecks = 0
+    /// How often the kernel was polled in a row. It sends no notification for the first handshake on a pending path, nor
+    /// when a packet moves an endpoint.
+    private var polls = 0
     private var retryAt: Instant?
 
     /// Whether the next reconciliation repairs another program's changes.
@@ -62,7 +62,7 @@ struct RouteScheduler: Sendable {
     private static let shortestRest = Duration.milliseconds(10)
     private static let maxRest = Duration.milliseconds(50)
     private static let retries = Backoff(first: .milliseconds(250), doublings: 7)
-    private static let handshakePolls = Backoff(first: .milliseconds(20), doublings: 10)
+    private static let pollPauses = Backoff(first: .milliseconds(20), doublings: 10)
 
     var isIdle: Bool { if case .idle = work { true } else { false } }
 
@@ -187,7 +187,7 @@ struct RouteScheduler: Sendable {
             notices.append(.changed(new.changesSent))
         }
         if new.pendingPaths != report?.pendingPaths || new.hasMovedEndpoints && report?.hasMovedEndpoints != true {
-            handshakeChecks = 0
+            polls = 0
         }
         let refused = Set(report?.failures.map(\.description) ?? [])
         let skipped = Set(report?.skipped ?? [])
@@ -205,9 +205,9 @@ struct RouteScheduler: Sendable {
     private mutating func scheduleRetry(_ now: Instant) {
         if failures > 0 {
             retryAt = now + Self.retries.delay(after: failures - 1)
-        } else if let report, report.pendingPaths > 0 || report.hasMovedEndpoints {
-            retryAt = now + Self.handshakePolls.delay(after: handshakeChecks)
-            handshakeChecks += 1
+        } else if let report, report.pendingPaths > 0 || report.hasMovedEndpoints || report.isWatchingEndpoints {
+            retryAt = now + Self.pollPauses.delay(after: polls)
+            polls += 1
         }
     }
 

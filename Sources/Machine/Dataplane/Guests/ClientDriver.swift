@@ -72,7 +72,7 @@ final class ClientDriver {
         )
         let previous = current.filter { $0.address != base }.map(KernelChange.removeAddress)
         try send(missingAddresses([base], on: link, current) + previous, report: &report)
-        try peers.put(wanted, proven: [], on: link.index, report: &report)
+        try peers.put(wanted, proven: [], steady: [], on: link.index, report: &report)
         return link.index
     }
 

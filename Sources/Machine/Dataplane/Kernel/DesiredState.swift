@@ -14,6 +14,9 @@ package struct DesiredState: Hashable, Sendable {
     package var wireGuardPeers: [WireGuardPeer] = []
     /// The public keys of the peers whose endpoints are known to work.
     package var provenKeys: Set<[UInt8]> = []
+    /// Those of them whose paths are not on demand. A path on demand counts as proven even if its relay is gone, and
+    /// then only the peer's packets lead to one that works.
+    var steadyKeys: Set<[UInt8]> = []
     /// The prefixes of known peers that must get no cleartext, and can get nothing else.
     private(set) var withheld: [AnyIPBlock] = []
     private let deviceCount: Int

@@ -29,6 +29,8 @@ package struct ReconcileReport: Hashable, Sendable {
     package var pendingPaths = 0
     /// Whether a peer was put on a newly proven path. A late packet on the old one can draw it back, unnoticed.
     package var hasMovedEndpoints = false
+    /// Whether that can still happen to a peer that was moved a moment ago.
+    package var isWatchingEndpoints = false
     /// The number of routes, neighbours, forwarding entries, addresses and devices that should exist.
     package var desiredCount = 0
 

@@ -59,6 +59,7 @@ package struct NetworkPlan: Hashable, Sendable {
         package let isProven: Bool
         /// See `ProvenPath`.
         let isKeptOpen: Bool
+        let isOnDemand: Bool
         /// The peer's end of the tunnel.
         let offer: BackendData
         let lane: Lane?
@@ -296,7 +297,7 @@ package struct NetworkPlan: Hashable, Sendable {
             tunnel: tunnel.kind, address: end.address, port: end.port,
             widestMTU: min(mtu(of: tunnel.kind), carried ?? .max),
             isEncrypted: tunnel.isEncrypted, isProven: end.proof?.isCurrent == true,
-            isKeptOpen: end.proof?.isKeptOpen == true, offer: end.offer,
+            isKeptOpen: end.proof?.isKeptOpen == true, isOnDemand: end.proof?.isOnDemand == true, offer: end.offer,
             lane: tunnel.lane, ipv6Gateway: end.ipv6Gateway, overhead: overhead, isStandby: isStandby)
     }
 }

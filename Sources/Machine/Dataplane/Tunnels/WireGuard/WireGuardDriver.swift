@@ -69,7 +69,9 @@ final class WireGuardDriver: TunnelDriver {
         // address.
         let current = try kernel.withSocket { try $0.allAddresses(of: device.index) }
         try kernel.send(missingAddresses(desired.addresses, on: device, current), report: &report)
-        try peers.put(desired.wireGuardPeers, proven: desired.provenKeys, on: device.index, report: &report)
+        try peers.put(
+            desired.wireGuardPeers, proven: desired.provenKeys, steady: desired.steadyKeys, on: device.index,
+            report: &report)
     }
 
     func removePeers(besides desired: DesiredState, from device: Link, report: inout ReconcileReport)

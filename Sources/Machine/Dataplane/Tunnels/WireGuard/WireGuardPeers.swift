@@ -10,6 +10,13 @@ struct WireGuardPeers: ~Copyable {
     /// The device as it was when it was last read or changed.
     private(set) var device = WireGuardDevice()
     private var socket: WireGuardSocket?
+    /// The last move of each steady peer, by public key. It stays after its watch, so that two ends that disagree
+    /// about their path cannot start one watch after another.
+    private var moves: [[UInt8]: (endpoint: Endpoint, watchedUntil: ContinuousClock.Instant)] = [:]
+
+    /// How long a packet on the previous path may still draw a moved peer back. The peer moves its own end a little
+    /// later, and an answer on the previous path draws that end back, too.
+    private static let watchTime = Duration.seconds(3)
 
     /// The subnets of the peers that have completed a handshake since the device was created, by public key.
     var handshakes: [[UInt8]: Set<AnyIPBlock>] {
@@ -44,9 +51,11 @@ struct WireGuardPeers: ~Copyable {
         report.changesSent += 1
     }
 
-    /// Adds the missing peers and changes those that differ.
+    /// Adds the missing peers and changes those that differ. Of the other peers, it only repeats recent moves.
+    /// - Parameter steady: see `DesiredState.steadyKeys`.
     mutating func put(
-        _ peers: [WireGuardPeer], proven: Set<[UInt8]>, on index: Int32, report: inout ReconcileReport
+        _ peers: [WireGuardPeer], proven: Set<[UInt8]>, steady: Set<[UInt8]>, on index: Int32,
+        report: inout ReconcileReport
     ) throws(DataplaneError) {
         let found = Dictionary(device.peers.map { ($0.publicKey, $0) }, uniquingKeysWith: { $1 })
         for peer in peers {
@@ -54,7 +63,9 @@ struct WireGuardPeers: ~Copyable {
             let isProven = proven.contains(peer.publicKey)
             let endpoint =
                 (isProven || current?.hasSession != true) && current?.endpoint != peer.endpoint ? peer.endpoint : nil
-            if isProven, endpoint != nil, current != nil { report.hasMovedEndpoints = true }
+            let hasMoved = isProven && endpoint != nil && current != nil
+            if hasMoved { report.hasMovedEndpoints = true }
+            note(peer, hasMoved: hasMoved, isSteady: steady.contains(peer.publicKey))
             if let current, endpoint == nil, current.subnets == peer.subnets, current.keepalive == peer.keepalive {
                 continue
             }
@@ -67,6 +78,30 @@ struct WireGuardPeers: ~Copyable {
                     current = nil
                 }
                 try socket.put(peer, over: current, endpoint: endpoint, on: index)
+            }
+            report.changesSent += 1
+        }
+        try repeatMoves(besides: Set(peers.map(\.publicKey)), found, on: index, report: &report)
+    }
+
+    private mutating func note(_ peer: WireGuardPeer, hasMoved: Bool, isSteady: Bool) {
+        guard isSteady, let endpoint = peer.endpoint else { return moves[peer.publicKey] = nil }
+        guard moves[peer.publicKey]?.endpoint != endpoint else { return }
+        moves[peer.publicKey] = hasMoved ? (endpoint, .now + Self.watchTime) : nil
+    }
+
+    /// Moves the peers again that were drawn back. One without a session stays, because its handshake may be under way.
+    private mutating func repeatMoves(
+        besides updated: Set<[UInt8]>, _ found: [[UInt8]: WireGuardPeer], on index: Int32,
+        report: inout ReconcileReport
+    ) throws(DataplaneError) {
+        let now = ContinuousClock.now
+        let watched = moves.filter { now < $0.value.watchedUntil }
+        report.isWatchingEndpoints = !watched.isEmpty
+        for (key, move) in watched where !updated.contains(key) {
+            guard let peer = found[key], peer.hasSession, peer.endpoint != move.endpoint else { continue }
+            try withSocket { socket throws(NetlinkError) in
+                try socket.put(peer, over: peer, endpoint: move.endpoint, on: index)
             }
             report.changesSent += 1
         }
@@ -88,6 +123,7 @@ struct WireGuardPeers: ~Copyable {
         let wanted = Set(peers.map(\.publicKey))
         for key in device.peers.map(\.publicKey) where !wanted.contains(key) {
             try withSocket { socket throws(NetlinkError) in try socket.removePeer(key, from: index) }
+            moves[key] = nil
             report.changesSent += 1
         }
     }

@@ -77,6 +77,7 @@ struct WireGuardTunnel: Tunnel {
                 keepalive: needsKeepalives ? peer.keepalive ?? usualInterval : 0, subnets: [])
             peers[offer.publicKey, default: added].subnets.formUnion(peer.prefixes)
             if path.isProven { state.provenKeys.insert(offer.publicKey) }
+            if path.isProven, !path.isOnDemand { state.steadyKeys.insert(offer.publicKey) }
         }
         state.wireGuardPeers = peers.values.sorted { $0.publicKey.lexicographicallyPrecedes($1.publicKey) }
         plan.forEachPrefix(through: Self.kind) { prefix, path in

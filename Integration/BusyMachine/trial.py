@@ -16,7 +16,7 @@ import runtimes
 from alarms import DROPS, DROPS_OTHER_NETWORK, NO_NAMES, REFUSES, expect_alarms, is_barred, is_watched
 from calls import STOPPED, call_nobody, keep_listening, try_flows
 from cluster import Cluster, wait_for
-from differences import Case, Results, expect, expect_lookup, passes_without_felt
+from differences import Case, Results, expect, expect_lookup, has_hidden_refusal, passes_without_felt
 from flows import Flow, Kind, list_flows
 from lookups import FELTS_NAME, NO_ADDRESS, Lookup, list_lookups, serve_site, try_lookups
 from netfilter import Firewalls
@@ -148,6 +148,8 @@ class Trial:
         self.wait_until_followed()
         # An idle refusal moves the place at which members pass early, which may then be before such a rule.
         exempt = {case.flow for case in cases if case.skippable_rules or case.is_opened_internal}
+        # It may also move the rule for devices before podman's ACCEPT, which hides `ufw route` from a container's call.
+        exempt |= {case.flow for case in cases if case.flow.kind is Kind.DEVICE and has_hidden_refusal(case)}
 
         def is_same(flow: Flow, result: str) -> bool:
             return result == with_felt[flow] or {result, with_felt[flow]} <= STOPPED or flow in exempt

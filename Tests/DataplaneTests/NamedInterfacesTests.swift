@@ -20,7 +20,7 @@ import Testing
         nft(#"iifname "flannel.1" drop"#), nft(#"oifname { "eth0", "flannel.1" } accept"#),
         nft(#"iifname "flannel.*" drop"#, in: "bridge owner"), "iptables -A FORWARD ! -i flannel.1 -j DROP",
         "ip6tables -t raw -A PREROUTING -i flannel.+ -j DROP", "iptables-nft -A INPUT -i flannel.1 -j ACCEPT",
-        nft("meta iifkind vxlan accept"),
+        nft(#"meta iifkind "vxlan" accept"#),
     ])
     func `a rule for the VXLAN device is found`(command: String) throws {
         #expect(try namesOnlyVXLAN(after: command))

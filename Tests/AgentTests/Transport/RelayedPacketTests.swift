@@ -140,7 +140,7 @@ import Testing
                 """
                 ip link set lo up && ip link add slow up type veth peer name far && ip link set far up
                 ip address add 192.0.2.1/24 dev slow && ip neigh add 192.0.2.2 lladdr 02:00:00:00:00:02 dev slow
-                tc qdisc add dev slow root tbf rate 8bit burst 1600 limit 10000000
+                tc qdisc add dev slow root tbf rate 80bit burst 1600 limit 10000000
                 """)
             let (sender, relay, receiver) = try machines(at: "192.0.2.1")
             let far = Endpoint(address: try AnyIPAddress(parsing: "192.0.2.2"), port: 8473)

@@ -106,6 +106,8 @@ class Lab(Namespaces):
         self.connect("eth1", ["lan"], "192.168.9.1", "fd03::1")
         self.connect("cali0", ["routed"])
         ip(self.machine, *(f"route add {address} dev cali0" for address in ADDRESSES["routed"]))
+        # The machine's own packets for a link-local address would take whichever interface has come up first.
+        ip(self.machine, f"route add fe80::/64 dev {setup.uplink} metric 1")
         if setup.bridge and not setup.is_bridge_late:
             self.add_bridge()
 

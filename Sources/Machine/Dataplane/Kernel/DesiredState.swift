@@ -14,8 +14,8 @@ package struct DesiredState: Hashable, Sendable {
     package var wireGuardPeers: [WireGuardPeer] = []
     /// The public keys of the peers whose endpoints are known to work.
     package var provenKeys: Set<[UInt8]> = []
-    /// Those of them whose paths are not on demand. A path on demand counts as proven even if its relay is gone, and
-    /// then only the peer's packets lead to one that works.
+    /// The proven keys, without the peers whose paths are on demand. Such a path counts as proven even if its relay is
+    /// down. WireGuard must then be free to move the endpoint to the source of the peer's packets.
     var steadyKeys: Set<[UInt8]> = []
     /// The prefixes of known peers that must get no cleartext, and can get nothing else.
     private(set) var withheld: [AnyIPBlock] = []

@@ -51,7 +51,8 @@ struct WireGuardPeers: ~Copyable {
         report.changesSent += 1
     }
 
-    /// Adds the missing peers and changes those that differ. Of the other peers, it only repeats recent moves.
+    /// Adds or updates each of `peers` on the device. Any other peer whose endpoint was just moved, and has roamed
+    /// away since, gets that endpoint again.
     /// - Parameter steady: see `DesiredState.steadyKeys`.
     mutating func put(
         _ peers: [WireGuardPeer], proven: Set<[UInt8]>, steady: Set<[UInt8]>, on index: Int32,
